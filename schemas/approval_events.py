@@ -328,4 +328,5 @@ class Resolution(Event, kw_only=True):
     edited_sha256: EditedSha256 | None = None
     is_erased: Annotated[bool, "whether it was withdrawn because the key of its payload was erased"] = False
     is_unreliable: IsUnreliable = False
+    is_given_up: Annotated[bool, "whether it expired because the desk could not process an input"] = False
     is_passed_on: Annotated[bool, "whether it was withdrawn because a model leaves it to the agent's user"] = False

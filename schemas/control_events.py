@@ -175,3 +175,4 @@ class DeadLetter(Event, kw_only=True):
     value: Annotated[Sealed, "value of the input, encrypted"]
     headers: Annotated[dict[str, bytes], "headers of the input"]
     appended_at_ms: Annotated[int, "append time of the input, ms since the epoch"]
+    paused_at_offset: Annotated[int | None, "if the gate has paused the key's agent: the control offset then"] = None

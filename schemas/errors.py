@@ -54,6 +54,10 @@ class KeysUnavailable(Unavailable):
     """A key is temporarily unavailable. The envelope may be fine: a step keeps its input and retries."""
 
 
+class Unread(SluicegateError):
+    """Content that could not be read within the limits of time and memory. It must not pass without a person."""
+
+
 class DamagedState(Unavailable):
     """A local index, view or state store is damaged, or is being rebuilt from the log. Nothing is lost; try again."""
 

@@ -532,6 +532,8 @@ class AttemptRunning(SubmissionEvent, kw_only=True):
 class AttemptStarted(AttemptRunning, kw_only=True):
     """Output review accepted a worker's start. It accepts only one for each attempt."""
 
+    is_assumed: Annotated[bool, "whether the start is only assumed, because an input could not be processed"] = False
+
 
 class AttemptRenewed(AttemptRunning, kw_only=True):
     """A running attempt showed that it is alive, so its lease begins again."""

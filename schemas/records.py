@@ -372,6 +372,7 @@ class Reading(msgspec.Struct, kw_only=True):
     references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
     title: JobTitle | None = None
     effects: Annotated[Sealed | None, "JSON list of what the call would do, for people; encrypted"] = None
+    is_unread: Annotated[bool, "whether reading has failed, so that the other fields assume the worst"] = False
     edited: Annotated[EditedPayload | None, "what was read, if a reviewer has just edited the job"] = None
 
 

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from sluicegate.policies.calls.command_scopes import SHELL, list_code_scopes
 from sluicegate.policies.parsing.normal_forms import fold_path
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.effects import Effect
 
 HasMark = Callable[[str], bool]
@@ -101,6 +102,7 @@ def apply_marks(effects: Iterable[Effect], had_mark: HasMark) -> tuple[Effect, .
     own_marks: set[str] = set()
 
     def has_mark(mark: str) -> bool:
+        spend(15)
         return mark in own_marks or had_mark(mark)
 
     result = []

@@ -27,6 +27,8 @@ from functools import cache
 from itertools import pairwise
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from sluicegate.policies.parsing.work import spend
+
 if TYPE_CHECKING:
     from tree_sitter import Language, Node
 
@@ -34,6 +36,9 @@ CHARS_MAX: Final = 30_000
 """The length of the longest command that is parsed."""
 DEPTH_MAX: Final = 20
 """How deeply commands may be nested."""
+PASSES_MAX: Final = 20
+"""How often the parser may read a command. It reads a real script once or twice, but 2 kB of `)$` 1,457 times."""
+CHUNK_BYTES: Final = 64
 HEREDOCS_MAX: Final = 24
 DELIMITER_CHARS_MAX: Final = 32
 """With these two limits, the delimiters fit the 1,024 bytes in which the parser's C code saves its state."""
@@ -215,8 +220,6 @@ def _load_language() -> Language:
 
 def parse_shell(text: str) -> Block:
     """Parse a command of at most `CHARS_MAX` characters. Raises Unreadable."""
-    from tree_sitter import Parser
-
     forbidden = _FORBIDDEN.search(text)
     if forbidden is not None:
         raise Unreadable(forbidden.start())
@@ -226,10 +229,25 @@ def parse_shell(text: str) -> Block:
     # Replace each character outside ASCII with one byte. The tree's byte offsets are then indexes into the text, and
     # the parser cannot take a Unicode space for a separator, which bash does not do either.
     source = _NOT_ASCII.sub("x", text).encode()
-    root = Parser(_load_language()).parse(source).root_node
-    if root.has_error:
+    return _Reader(text, _parse_tree(source)).read_program()
+
+
+def _parse_tree(source: bytes) -> Node:
+    """Return tree-sitter's tree. Raises Unreadable if it has an error, or if the parser reads the text too often."""
+    from tree_sitter import Parser
+
+    spend(5 * len(source))
+    chunks_left = PASSES_MAX * (len(source) + 1_024) // CHUNK_BYTES
+
+    def read_chunk(offset: int, _point: object) -> bytes:
+        nonlocal chunks_left
+        chunks_left -= 1
+        return source[offset : offset + CHUNK_BYTES] if chunks_left >= 0 else b""
+
+    root = Parser(_load_language()).parse(read_chunk).root_node
+    if chunks_left < 0 or root.has_error:  # a text that was cut short may have no error
         raise Unreadable(0)
-    return _Reader(text, root).read_program()
+    return root
 
 
 class _Reader:

@@ -22,6 +22,7 @@ import re
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.effects import Effect
 
 if TYPE_CHECKING:
@@ -118,6 +119,7 @@ def read_sql(text: str, dialect: str | None) -> list[Effect]:
     sqlglot.logger.disabled = True
     if len(text) > CHARS_MAX:
         return [Effect("too_long")]
+    spend(5 * len(text))
     ambiguous_at = _find_ambiguity(text, dialect)
     if ambiguous_at is not None:
         excerpt = text[ambiguous_at : ambiguous_at + 40]
@@ -129,6 +131,7 @@ def read_sql(text: str, dialect: str | None) -> list[Effect]:
         return [Effect("unreadable", text[:40], "", 0, len(text))]
     if len(tokens) > TOKENS_MAX:
         return [Effect("too_long")]
+    spend(100 * len(tokens))
     effects = []
     for start, end, statement_tokens in _split_statements(tokens, text):
         for kind, subject in dict.fromkeys(_read_statement(text, start, end, statement_tokens, dialect)):

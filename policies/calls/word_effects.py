@@ -45,6 +45,7 @@ from sluicegate.policies.calls.scripts import is_harmless_awk, is_harmless_sed
 from sluicegate.policies.calls.shell_outputs import SEPARATOR, Stream
 from sluicegate.policies.calls.sql import read_client_sql
 from sluicegate.policies.parsing.normal_forms import is_under, parse_url
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.effects import Effect, FileUse
 
 WORK_UNITS_MAX: Final = 4_000
@@ -177,6 +178,7 @@ class WordReader:
         self._work_units += count
         if self._work_units > WORK_UNITS_MAX:
             raise TooLong
+        spend(150 * count)
 
     def is_emptied(self, position: Hashable) -> bool:
         """Note that the expansion at a position can be empty, and return whether it is empty in the current reading."""

@@ -20,6 +20,7 @@ from typing import Final
 
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.scan import CREDENTIAL, scan
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.payload import SUMMARY
 
 UNKNOWN_MEDIA_TYPE: Final = "application/octet-stream"
@@ -91,6 +92,7 @@ def summarize_binary(text: str, detectors: Detectors) -> str | None:
         is_data_url = start.start(1) > 0
         if not is_data_url and len(set(text[:4_096])) < UNKNOWN_DISTINCT_CHARS_MIN:
             return None
+    spend(len(text) // 10)
     try:
         content = base64.b64decode(text[start.start(1) :], validate=True)
     except ValueError:

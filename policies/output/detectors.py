@@ -35,6 +35,7 @@ from sluicegate.policies.output.decodings import (
 )
 from sluicegate.policies.output.secret_validators import Span
 from sluicegate.policies.output.validators import VALIDATORS, Validator
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.errors import BadInput
 
 CHUNK_BYTES: Final = 512
@@ -298,12 +299,14 @@ def _run_detector(
     """
     position = 0
     while regions:
+        spend(15)
         region_start, region_end = regions[-1]
         match = detector.pattern.search(entry, max(position, region_start), region_end)
         if match is None:
             regions.pop()
             continue
         match_start, match_end = match.span()
+        spend((match_end - match_start) // 3)
         span = match.span(detector.group)
         if span[0] < 0:
             # The group did not take part in the match, so the whole match counts.

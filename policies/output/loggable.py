@@ -25,6 +25,7 @@ from sluicegate.policies.output.binary import summarize, summarize_binary
 from sluicegate.policies.output.detectors import Detectors
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.json_paths import iter_strings
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.payload import SUMMARY
 from sluicegate.schemas.strict_json import to_json_bytes
 
@@ -46,6 +47,7 @@ class LoggableValue(NamedTuple):
 
 
 def _map_leaves(value: Any, convert: Callable[[Any], Any], convert_key: Callable[[str], str]) -> Any:
+    spend(2)
     if isinstance(value, dict):
         return {convert_key(key): _map_leaves(part, convert, convert_key) for key, part in value.items()}
     if isinstance(value, list):

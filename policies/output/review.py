@@ -30,6 +30,7 @@ from sluicegate.policies.output.policy import CompiledRule, OutputPolicy
 from sluicegate.policies.output.redaction import HELD, REDACTED, REMOVED, REPLACED, EditableDocument, Span
 from sluicegate.policies.output.scan import Finding, scan
 from sluicegate.policies.parsing.json_paths import ROOT, JsonPath, format_json_path, iter_strings, normalize_key
+from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import RedactionDetail, SafetyDecision
@@ -42,6 +43,10 @@ REASON_CHARS_MAX: Final = 1_000
 DEFAULT_TENANT: Final = "default"
 TENANT_KEY: Final = "tenant-key"
 """The detector that reads `tenants.keys`."""
+UNREAD: Final = "unread"
+"""The rule that holds an output or a payload that could not be read."""
+UNREAD_CLASS: Final = "unread content"
+"""No policy can define this class, because its name has a space."""
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
 _FIELD_NAME: Final = re.compile(r"(?!.*[0-9]{4})[A-Za-z0-9_@$-]{0,64}")
@@ -82,6 +87,17 @@ class Review(msgspec.Struct, frozen=True):
     observed: Review | None = None
 
 
+_UNREAD_REASON: Final = "Output review could not read this output, so nothing in it is redacted"
+UNREAD_REVIEW: Final = Review(
+    decision="QUARANTINE",
+    rule=UNREAD,
+    details=(RedactionDetail(field=ROOT, reason=_UNREAD_REASON, action=HELD),),
+    classes=(UNREAD_CLASS,),
+    reason=_UNREAD_REASON,
+)
+"""Takes the place of a review that could not be made. Its class stays, even if a breach replaces its rule."""
+
+
 class _Unreviewable(Exception):
     """The output cannot be scanned, so nothing of it is returned. The text is the reason."""
 
@@ -120,6 +136,8 @@ def review(
         return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens).review()
     except _Unreviewable as unreviewable:
         return _build_quarantine(rule, str(unreviewable))
+    except MemoryError:
+        raise  # this depends on the machine, so `verify` could not repeat a review that names it
     except Exception as error:  # noqa: BLE001  # a bug must not release anything; its text may quote the output
         return _build_quarantine(rule, f"Review failed: {type(error).__name__}")
 
@@ -196,7 +214,8 @@ class _OutputReviewer:
         # A removed list entry was scanned as an empty one. Scan the document once more as it will be returned.
         reparsed = self._parse(redacted_json)
         walker = self._walk_keys(reparsed)
-        if walker.removals or self._find_violations(reparsed, walker.foreign_tenant_findings):
+        is_scanned = reparsed == document and not walker.foreign_tenant_findings
+        if walker.removals or (not is_scanned and self._find_violations(reparsed, walker.foreign_tenant_findings)):
             raise _Unreviewable(NOT_CLEAN)
         outcome = self._build_review(self._list_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))
@@ -219,6 +238,7 @@ class _OutputReviewer:
         limits = self.rule.limits
         if len(content) > limits.bytes_max:
             raise _Unreviewable(f"Larger than {limits.bytes_max} bytes")
+        spend_on_json(content)
         try:
             document = parse_strict(content)
         except BadPayload as problem:

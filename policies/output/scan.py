@@ -43,6 +43,7 @@ from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
 from sluicegate.policies.output.unnamed_passwords import find_unnamed_passwords
 from sluicegate.policies.output.wrapped import find_wrapped
+from sluicegate.policies.parsing.work import spend
 
 Path = tuple[str | int, ...]
 
@@ -406,9 +407,11 @@ def _search(
     candidates_left = limits.candidates_max
     layers, seen = [Layer(entries.data)], {entries.data}
     for layer in layers:  # the list grows while the loop runs
+        spend(300 + 2 * len(layer.data) + 10 * layer.data.count(b"\n"))
         candidates_left += limits.candidates_max * (len(layer.data) // BUDGET_BYTES)
         for hit in _find_layer_hits(layer, detectors, tenant, allowed):
             candidates_left -= 1
+            spend(60)
             if isinstance(hit, int):  # the length of a match that a validator rejected
                 rejected_bytes_left -= hit
             if candidates_left < 0 or rejected_bytes_left < 0:

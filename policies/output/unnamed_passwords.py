@@ -37,6 +37,7 @@ from sluicegate.policies.output.literals import is_appended_variable
 from sluicegate.policies.output.public_values import NAMED_DIGEST, is_public_value
 from sluicegate.policies.output.randomness import RandomPart, find_random_part
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MIN, Span, is_generated
+from sluicegate.policies.parsing.work import spend
 
 ANNOUNCED_BITS_MIN: Final = 4
 NEAR_PASSWORD_BITS_MIN: Final = 10
@@ -327,6 +328,7 @@ def _find_candidate(word: bytes) -> RandomPart | None:
         return None
     if _CLEARLY_ORDINARY.fullmatch(word) or NAMED_DIGEST.search(word):
         return None
+    spend(10 * len(word))
     part = find_random_part(word)
     if part is None or part.evidence_bits < ANNOUNCED_BITS_MIN:
         return None
@@ -342,6 +344,7 @@ def _is_password(
     """Check whether the candidate at this span has enough evidence for the place where it stands."""
     value = data[start:end]
     before, after = data[max(0, start - NEAR_BYTES) : start], data[end : end + NEAR_BYTES]
+    spend(150)
     required_bits = _get_required_bits(value, before, after, is_in_series=is_in_series)
     is_near_login = required_bits <= NEAR_SERVICE_BITS_MIN
     if evidence_bits < required_bits:

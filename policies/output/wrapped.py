@@ -21,6 +21,7 @@ import re2
 
 from sluicegate.policies.output.detectors import Detectors, Hit, load_builtin_specs
 from sluicegate.policies.output.secret_validators import Span, is_wordy
+from sluicegate.policies.parsing.work import spend
 
 LINES_MAX: Final = 64
 """The maximum number of lines that are joined into one value."""
@@ -118,6 +119,7 @@ def _is_key_continuation(part: bytes) -> bool:
 
 def _match_joined(data: bytes, parts: list[Span], separator: bytes) -> list[Hit]:
     """Join the parts and run the detectors. If a value starts at the first part, return a hit for each of its parts."""
+    spend(50)
     joined = separator.join(data[start:end] for start, end in parts)
     detectors, _ = _compile_detectors()
     for hit in detectors.find_hits(joined, None):

@@ -78,6 +78,8 @@ class Subject(msgspec.Struct, frozen=True):
     has_redaction_mark: bool = False
     changed_tool: str | None = None
     effects: tuple[Effect, ...] = ()
+    is_unread: bool = False
+    """Whether the payload could not be read. A person must then approve the job."""
 
 
 class Judgement(msgspec.Struct, frozen=True):

@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
 from typing import Any, Final
 
+from sluicegate.policies.parsing.work import spend
 from sluicegate.policies.rules.schema_keywords import PATTERN, compile_regex, inline_references, is_number
 
 STEPS_MAX: Final = 1_000_000
@@ -105,6 +106,7 @@ class _Validation:
         self.steps_left -= steps
         if self.steps_left < 0:
             raise _OutOfStepsError
+        spend(steps)
 
     def find_violation(self, node: _Node, value: Any) -> SchemaPath | None:
         """Return the path, below this node, of the first keyword that the value violates; None if it is valid."""

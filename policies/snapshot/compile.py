@@ -43,7 +43,7 @@ from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import TicketSystemEntry, WebHostEntry
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
-from sluicegate.policies.output.review import Review, review
+from sluicegate.policies.output.review import UNREAD, Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.requests import RequestPolicy
@@ -220,7 +220,8 @@ class CompiledPolicy:
         judgement = self._judge_by_rules(subject)
         agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
-        if subject.fault is None and subject.changed_tool is None and not subject.has_redaction_mark and pools is None:
+        is_suspect = subject.has_redaction_mark or subject.is_unread
+        if subject.fault is None and subject.changed_tool is None and not is_suspect and pools is None:
             return judgement
         for rule, is_observed in _match_built_in_rules(subject, self.get_action(subject.topic), pools):
             full_judgement = _add_built_in_rule(judgement.observed or judgement, rule)
@@ -649,6 +650,9 @@ def _match_built_in_rules(subject: Subject, action: Action, pools: list[str] | N
         # The rule includes the hash, so an approval does not count if the tool changes again.
         rule.content_hash = subject.changed_tool
         yield rule, "tool_definition" in action.observed_fields
+    if subject.is_unread:
+        reason = "The gate could not read this payload, so its risk tags are assumed; read all of it yourself"
+        yield _make_built_in_rule("gate", UNREAD, "REQUIRE_APPROVAL", reason), action.is_observed
     if subject.has_redaction_mark:
         reason = (
             "the payload has a mark that output review put in place of a value; writing it would destroy that value"

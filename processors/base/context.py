@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, Generic, ParamSpec, TypedDict, TypeVar, Unpack
 
 import msgspec
@@ -59,6 +60,13 @@ PAYLOAD_ERASED: Final = "payload_erased"
 """The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
 ERASED_REASON: Final = "the key of its payload was erased, so nobody can read it any more"
 """The reason that goes with `PAYLOAD_ERASED`. The `erase` command in the log says who erased the key, and why."""
+MALFORMED: Final = "malformed"
+STEP_FAILED: Final = "step_failed"
+STEP_KILLED: Final = "step_killed"
+STEP_KILLED_AGAIN: Final = "step_killed_again"
+"""The code for an input that has also killed the step while it was given up. It is then not even decoded."""
+BUG_CODES: Final = (STEP_FAILED, STEP_KILLED, STEP_KILLED_AGAIN)
+"""The reasons for a dead letter that do not show anything to be wrong with the input."""
 STATE_ENTRY: Final = "state"
 DEFAULT_DESK: Final = "desk"
 OUT_BYTES_MAX: Final = MESSAGE_BYTES_MAX - 20_000
@@ -201,6 +209,8 @@ class StepContext(Generic[C_co]):
         self.journal_count = 0
         self.alias_matches: set[str] = set()
         """The people whom the desk has recognised by an encrypted name in this step."""
+        self.has_paused_agent = False
+        """Whether the gate has paused the key's agent, because it could not process this input."""
 
     def build_scratch(self) -> StepContext[C_co]:
         """Return a copy of this context whose writes and events go nowhere, to find out what a step would do."""
@@ -419,6 +429,10 @@ class Processor(msgspec.Struct, Generic[C], frozen=True):
     """Called before the handler of an event."""
     can_defer: Callable[[StepContext[C], Event], bool] = _defer_nothing
     """Called after a step. True means that nobody waits for the step's output; see `OutputRecord.can_defer`."""
+    reads_outside: bool = False
+    """Whether the step calls `Control.read_within_budget`, so that other keys can overtake one of its inputs."""
+    is_urgent: Callable[[Event | None], bool] | None = None
+    """Whether an input need not wait while an earlier record of the same key, on another topic, is being read."""
 
     def handle(self, ctx: StepContext[C], event: Event) -> None:
         """Call the handler of an event; refuse an event that does not belong on its topic."""
@@ -463,19 +477,35 @@ class ProcessorStep:
         try:
             event = self.codec.decode(record.value, control.state.logic_version)
         except Undecodable as error:
-            return self._dead_letter(store, record, control, key, None, "malformed", str(error))
+            return self._dead_letter(store, record, control, key, None, MALFORMED, str(error))
         if not self.processor.accepts(record.topic, event):
             return []
         try:
             if fault is not None:
                 return self._run(store, record, control, key, lambda ctx: _refuse_misrouted(ctx, fault))
             return self._run(store, record, control, key, lambda ctx: self.processor.handle(ctx, event), event)
-        except (InvariantBroken, NewerVersion, Unavailable):
+        except (InvariantBroken, NewerVersion, Unavailable, MemoryError):
             raise  # the input is read again
         except (OutputTooLarge, RecordTooLarge) as error:
             return self._dead_letter(store, record, control, key, event, "oversize", str(error))
         except Exception as error:  # noqa: BLE001  # a bug in a step: dead-letter the input with the error
-            return self._dead_letter(store, record, control, key, event, "step_failed", _describe_error(error))
+            return self._dead_letter(store, record, control, key, event, STEP_FAILED, _describe_error(error))
+
+    def give_up(self, store: Store, record: Record, control: Control, code: str) -> list[OutputRecord]:
+        """Make a dead letter of a record that keeps killing this step. ``code`` is `STEP_KILLED` or the one after it.
+
+        The last journal event is a `Noted` of that kind, by which `verify` knows to call this method too.
+        """
+        event = None
+        if code == STEP_KILLED:
+            try:
+                event = self.codec.decode(record.value, control.state.logic_version)
+            except Undecodable:
+                return self(store, record, control)
+            if not self.processor.accepts(record.topic, event):
+                return []
+        message = f"this record has repeatedly crashed or hung `{self.processor.name}`; report this bug"
+        return self._dead_letter(store, record, control, self._choose_journal_key(record)[0], event, code, message)
 
     def _choose_journal_key(self, record: Record) -> tuple[str, str | None]:
         """Return the journal key for a record, and what is wrong with the record's own key, or None.
@@ -543,18 +573,26 @@ class ProcessorStep:
         )
         letter_id = derive_id("letter", self.processor.name, cause.topic, cause.partition, cause.offset)
 
-        def handle(ctx: StepContext[ProcessorState]) -> None:
-            ctx.processor.on_unprocessable(ctx, event, code, message[:1000])
+        def handle(known: Event | None, ctx: StepContext[ProcessorState]) -> None:
+            ctx.processor.on_unprocessable(ctx, known, code, message[:1000])
+            if code in (STEP_KILLED, STEP_KILLED_AGAIN):
+                ctx.note(code, f"{cause.topic}/{cause.partition}/{cause.offset}")
+            dead_letter.paused_at_offset = control.offset if ctx.has_paused_agent else None
             ctx.send(DEAD_LETTERS, key, dead_letter, letter_id)
 
-        try:
-            return self._run(store, record, control, key, handle)
-        except (InvariantBroken, NewerVersion, Unavailable):
-            raise
-        except Exception:  # noqa: BLE001  # such as a refusal that repeats a job id of a megabyte
-            # Without the processor's hooks, the refusal takes nothing from the input, so the input cannot break it.
-            plain = Processor(self.processor.name, self.processor.journal_topic, self.processor.state_type, {})
-            return self._run(store, record, control, key, handle, processor=plain)
+        attempts = [(event, self.processor)]
+        if code in BUG_CODES:
+            attempts.append((None, msgspec.structs.replace(self.processor, after_handler=_do_nothing)))
+        for known, processor in attempts:
+            try:
+                return self._run(store, record, control, key, partial(handle, known), processor=processor)
+            except (InvariantBroken, NewerVersion, Unavailable):
+                raise
+            except Exception:  # noqa: BLE001, S112  # such as a refusal that repeats a job id of a megabyte
+                continue
+        # Without the processor's hooks, the refusal takes nothing from the input, so the input cannot break it.
+        plain = Processor(self.processor.name, self.processor.journal_topic, self.processor.state_type, {})
+        return self._run(store, record, control, key, partial(handle, None), processor=plain)
 
     def _encode(
         self,

@@ -17,13 +17,14 @@ import copy
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import cached_property, lru_cache
-from typing import TypeVar, TypeVarTuple
+from typing import Any, TypeVar, TypeVarTuple
 
 from sluicegate.policies.documents.login import EVERYBODY
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_published
+from sluicegate.policies.snapshot.tasks import PolicyTask
 from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import LoginAccepted
@@ -122,6 +123,8 @@ class Control:
 
     detector_version = DETECTOR_VERSION
     """What a step records as the version of its findings."""
+    reader: Callable[[Callable[[], Any], Callable[[], PolicyTask[Any]]], Any] | None = None
+    """Carries out `read_within_budget` in a service. Without it, all content is read at once and in this process."""
 
     def __init__(
         self,
@@ -235,6 +238,20 @@ class Control:
         """
         return function(*args)
 
+    def read_within_budget(self, inline: Callable[[], T], describe: Callable[[], PolicyTask[T]]) -> T:
+        """Return the result of ``inline``, which reads untrusted content and may be expensive.
+
+        ``describe`` returns an equivalent task, in case another process must do the reading (`processors/isolation`).
+        Raises Unread if that fails. The step must then record the failure, so that `verify` can repeat it.
+        """
+        result: T = inline() if self.reader is None else self.reader(inline, describe)
+        return result
+
+    def build_task(self, function: Callable[..., T], *args: Any) -> PolicyTask[T]:
+        """Return the task of calling a function with the active policy and these further arguments."""
+        assert self.state.active is not None
+        return PolicyTask(function, args, self.state.active.documents, self.state.active.parts)
+
     def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
         """Return the fact ``name`` of the policy's `between`: whether a time lies within these hours.
 
@@ -281,7 +298,12 @@ class Control:
         It always uses the first master key, even after a renewal. Otherwise the stored hashes would stop matching, and
         the gate would forget which actions were done or denied before.
         """
-        return compute_keyed_hash(self._get_master(0), text)
+        return compute_keyed_hash(self.hash_key, text)
+
+    @property
+    def hash_key(self) -> bytes:
+        """The key of `keyed_hash`. Raises InvariantBroken."""
+        return self._get_master(0)
 
     def _get_master(self, renewals: int) -> bytes:
         if renewals >= len(self._masters):

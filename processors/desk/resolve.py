@@ -35,7 +35,7 @@ from sluicegate.schemas.events import (
     VerdictRef,
     Viewed,
 )
-from sluicegate.schemas.ids import BY_MODEL, BY_PROBE, derive_id
+from sluicegate.schemas.ids import BY_FAILSAFE, BY_MODEL, BY_PROBE, derive_id
 from sluicegate.schemas.model_sign_off import DESK_ORIGIN
 from sluicegate.streams.contract.topics import RESOLUTIONS
 from sluicegate.streams.keys.identity import Principal
@@ -239,6 +239,8 @@ def resolve(
     if entry.probe is not None:
         probes.reveal(ctx, entry, request, verdict)
         outcome, by, verdict = "withdrawn", BY_PROBE, None
+    if outcome == "approved" and request.created_at_ms < ctx.state.doubted_until_ms:
+        outcome, by, verdicts, verdict, permit = "expired", BY_FAILSAFE, [], None, None
     is_unreliable = outcome == "approved" and all(scores.is_flagged(ctx, one.approver_id) for one in verdicts)
     for person in list(entry.claims):
         release_claim(ctx, request.request_id, entry, person)
@@ -294,6 +296,7 @@ def _build_resolution(
         attempt=request.attempt,
         resolved_at_ms=resolved.at_ms,
         desk_seq=resolved.seq,
+        is_given_up=by == BY_FAILSAFE,
         edits=None if verdict is None else verdict.edits,
         edited_by=by if verdict is not None and verdict.edited else None,
         edited=[] if verdict is None else verdict.edited,

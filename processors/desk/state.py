@@ -142,6 +142,8 @@ class DeskState(ProcessorState, kw_only=True):
     """How many open requests have each `RequestEntry.asked_on_day`."""
     duties_by_day: dict[int, int] = msgspec.field(default_factory=dict)
     """For each day on which breaks or delegations began, when the last of them ends."""
+    doubted_until_ms: int = 0
+    """When the desk last gave up an input of unknown meaning. It may have been the denial of any older request."""
     last_asked_on_day: int = 0
     """The day of the latest request. Requests that the desk has not read yet cannot be older."""
     models_checked_for: str = ""

@@ -20,7 +20,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.people.requests import AMOUNT
-from sluicegate.processors.base.context import Handlers, Processor
+from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
 from sluicegate.processors.desk import cross_agent, model_review, probes, scores
 from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
@@ -58,6 +58,7 @@ from sluicegate.schemas.events import (
     ApprovalRequest,
     Comparison,
     Duty,
+    Event,
     Handling,
     LoginChecked,
     ModelVerdict,
@@ -74,6 +75,7 @@ from sluicegate.schemas.events import (
     ViewAccepted,
     Viewed,
 )
+from sluicegate.schemas.ids import BY_FAILSAFE
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DAY_MS, DESK_TIMERS, REQUESTS, VERDICTS
 
 # --- requests
@@ -107,16 +109,7 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         redaction_details=[],
         facts=[fact for fact in request.facts if fact.name == AMOUNT],  # to score a limit
     )
-    entry = RequestEntry(
-        request=ctx.codec.encode(stripped),
-        job_id=request.job_id,
-        agent_id=request.agent_id,
-        queues=[request.queue],
-        has_known_queue=request.queue in ctx.control.desk.queues,
-        expires_at_ms=request.expires_at_ms,
-        asked_on_day=ctx.record.timestamp_ms // DAY_MS,
-        latest_ms=request.expires_at_ms + request.extension_sec * 1000,
-    )
+    entry = _create_entry(ctx, stripped)
     if entry.asked_on_day != ctx.state.last_asked_on_day:
         scores.repeat_scores(ctx)
     ctx.state.last_asked_on_day = entry.asked_on_day
@@ -128,6 +121,19 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
     else:
         open_request(ctx, entry, stripped)
         escalate_until_staffed(ctx, entry, stripped)
+
+
+def _create_entry(ctx: DeskContext, request: ApprovalRequest) -> RequestEntry:
+    return RequestEntry(
+        request=ctx.codec.encode(request),
+        job_id=request.job_id,
+        agent_id=request.agent_id,
+        queues=[request.queue],
+        has_known_queue=request.queue in ctx.control.desk.queues,
+        expires_at_ms=request.expires_at_ms,
+        asked_on_day=ctx.record.timestamp_ms // DAY_MS,
+        latest_ms=request.expires_at_ms + request.extension_sec * 1000,
+    )
 
 
 def on_withdrawn(ctx: DeskContext, event: RequestWithdrawn) -> None:
@@ -284,6 +290,37 @@ def on_alarm(ctx: DeskContext, event: Alarm) -> None:
     )
 
 
+def on_unprocessable(ctx: DeskContext, event: Event | None, code: str, message: str) -> None:
+    """Refuse an input that becomes a dead letter. If it might have ended a request, that request is never approved."""
+    ctx.refuse(subject="input", code=code, message=message)
+    if code not in BUG_CODES:
+        return
+    apply_logins(ctx)
+    if ctx.record.topic == VERDICTS and ctx.verify_input().code is not None:
+        return
+    if event is None:
+        ctx.state.doubted_until_ms = ctx.at_ms
+    elif isinstance(event, PermitCommand) and event.action != "give":
+        on_permit_command(ctx, msgspec.structs.replace(event, reason=None))
+    elif isinstance(event, ApprovalRequest) and load_entry(ctx, event.request_id) is None:
+        entry = _create_entry(ctx, event)
+        if probes.admit(ctx, entry, event):
+            open_request(ctx, entry, event)
+            _expire(ctx, event.request_id)
+    elif isinstance(event, TimerFired):
+        _expire(ctx, event.timer_id.removeprefix("expire/"))
+    elif isinstance(event, (RequestWithdrawn, RequestErased)) or (
+        isinstance(event, Verdict) and event.verdict == "deny"
+    ):
+        _expire(ctx, event.request_id)
+
+
+def _expire(ctx: DeskContext, request_id: str) -> None:
+    entry, request = load_request(ctx, request_id)
+    if entry is not None and request is not None:
+        resolve(ctx, request, entry, "expired", BY_FAILSAFE, [], request.constraints)
+
+
 def finish(ctx: DeskContext) -> None:
     """End a step: open or withdraw the sign-offs of models, and journal what encrypted names have shown."""
     scores.restart_changed_models(ctx)
@@ -311,5 +348,11 @@ HANDLERS: Final[Handlers[DeskState]] = {
     (DESK_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "desk", APPROVAL_EVENTS, DeskState, HANDLERS, before_handler=apply_logins, after_handler=finish
+    "desk",
+    APPROVAL_EVENTS,
+    DeskState,
+    HANDLERS,
+    before_handler=apply_logins,
+    after_handler=finish,
+    on_unprocessable=on_unprocessable,
 )

@@ -69,7 +69,8 @@ def choose_whom_to_ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: 
     runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
     accepts_user = runs_itself and can_user_confirm(policy, subject, reasons)
     coverage = permits.find_coverage(ctx, intent, reasons, ruling.reading.scopes, accepts_user=accepts_user)
-    needs_reviewer = approval.found_wrong or identical_calls.find_denial(ctx, intent, job) is not None
+    was_denied = identical_calls.find_denial(ctx, intent, job) is not None
+    needs_reviewer = approval.found_wrong or was_denied or subject.is_unread
     is_routine = not needs_reviewer and not judgement.errors
     if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
         return Choice("nobody", merged)

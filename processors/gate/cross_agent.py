@@ -104,7 +104,7 @@ def list_cross_agent_facts(
     action = policy.get_action(topic)
     facts: dict[str, FactValue] = {}
     if DONE_BEFORE in needed:
-        facts[DONE_BEFORE] = answer.same is not None
+        facts[DONE_BEFORE] = None if reading.is_unread else answer.same is not None
     for window in get_shared_windows(policy):
         if window.name not in needed or (window.fact != COUNT and window.fact not in action.facts):
             continue

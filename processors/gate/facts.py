@@ -63,7 +63,7 @@ FILE_MARKS_MAX: Final = 4_000
 """How many marks the gate keeps for one conversation. A file has one or two."""
 CALL_MARKS_MAX: Final = 200
 """How many marks one decision records."""
-_TOO_MANY: Final = 0
+TOO_MANY_MARKS: Final = 0
 """Stands for the marks that exceed one of these limits."""
 TRIES_QUEUE: Final = "tries"
 TOPICS_QUEUE: Final = "topics"
@@ -84,17 +84,57 @@ class FileMarks(msgspec.Struct, array_like=True):
     forget_at_ms: int
 
 
-class AgentHistory(msgspec.Struct, frozen=True):
-    """An agent's history at the time of an input, and the policy whose rules use it."""
+class ReadingHistory(msgspec.Struct, frozen=True):
+    """The part of an agent's history that reading a job depends on."""
 
     policy: CompiledPolicy
+    hash_text: Callable[[str], str]
+    """Hashes a text as hex digits. The hash has a key, because the journal records the result."""
+
+    def get_mark_contexts(self) -> Collection[int]:
+        """Return the contexts of the redaction marks that the agent has received."""
+        raise NotImplementedError
+
+    def list_file_marks(self, intent: Intent) -> list[int]:
+        """Return the hashes of the marks that a job's conversation has left."""
+        raise NotImplementedError
+
+    def hash_mark(self, intent: Intent, mark: str) -> int:
+        """Return the keyed hash under which a conversation keeps one mark."""
+        text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
+        return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
+
+    def hash_file_marks(self, intent: Intent, effects: Iterable[Effect]) -> list[int]:
+        """Return the hashes of the marks that a job leaves for later jobs of its conversation.
+
+        The hash of a mark that counts only after the job has succeeded is negative.
+        """
+        marks = list_marks(effects)
+        return [self.hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [TOO_MANY_MARKS] * (
+            len(marks) > CALL_MARKS_MAX
+        )
+
+    def build_mark_test(self, intent: Intent) -> HasMark:
+        """Return the test for the marks of a job's conversation. With too many marks, every file counts as written."""
+        load_hashes = cache(lambda: frozenset(self.list_file_marks(intent)))  # most calls need none
+
+        def has_file_mark(mark: str) -> bool:
+            hashes = load_hashes()
+            if TOO_MANY_MARKS in hashes and mark.startswith(WRITTEN):
+                return True
+            return bool(hashes) and self.hash_mark(intent, mark) in hashes
+
+        return has_file_mark
+
+
+class AgentHistory(ReadingHistory, frozen=True):
+    """An agent's history at the time of an input, and the policy whose rules use it."""
+
     state: GateState
     at_ms: int
     store: GateContext
     is_within: Callable[[str, Hours, int], bool | None]
     """Computes the facts of the policy's `between`; see `Control.is_within`."""
-    hash_text: Callable[[str], str]
-    """Hashes a text as hex digits. The hash has a key, because the journal records the result."""
 
     def get_profile(self, topic: str) -> Profile | None:
         """Return the agent's baseline for a topic; None before its first result and after 90 days without one.
@@ -113,20 +153,9 @@ class AgentHistory(msgspec.Struct, frozen=True):
         marks = self.store.get(name, FileMarks)
         return [] if marks is None or marks.forget_at_ms <= self.at_ms else marks.hashes
 
-    def hash_mark(self, intent: Intent, mark: str) -> int:
-        """Return the keyed hash under which a conversation keeps one mark."""
-        text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
-        return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
-
-    def hash_file_marks(self, intent: Intent, effects: Iterable[Effect]) -> list[int]:
-        """Return the hashes of the marks that a job leaves for later jobs of its conversation.
-
-        The hash of a mark that counts only after the job has succeeded is negative.
-        """
-        marks = list_marks(effects)
-        return [self.hash_mark(intent, mark) for mark in marks[:CALL_MARKS_MAX]] + [_TOO_MANY] * (
-            len(marks) > CALL_MARKS_MAX
-        )
+    def list_file_marks(self, intent: Intent) -> list[int]:
+        """Return the hashes of the marks that a job's conversation has left."""
+        return self._get_file_marks(_files_entry_name(intent))
 
     def remember_files(self, intent: Intent, counted: Counted, hashes: Collection[int]) -> None:
         """Add hashes from `hash_file_marks` to the history of a job's conversation, or keep them for the job's end.
@@ -142,21 +171,9 @@ class AgentHistory(msgspec.Struct, frozen=True):
         """Add hashes to the `FileMarks` entry with this name."""
         merged = [*dict.fromkeys([*self._get_file_marks(name), *hashes])]
         if len(merged) > FILE_MARKS_MAX:
-            merged = [*merged[: FILE_MARKS_MAX - 1], _TOO_MANY]
+            merged = [*merged[: FILE_MARKS_MAX - 1], TOO_MANY_MARKS]
         entry = FileMarks(merged, self.at_ms + FILES_RETENTION_MS)
         self.store.put_expiring(name, entry, queue="files", new=self.store.get(name, FileMarks) is None)
-
-    def build_mark_test(self, intent: Intent) -> HasMark:
-        """Return the test for the marks of a job's conversation. With too many marks, every file counts as written."""
-        load_hashes = cache(lambda: frozenset(self._get_file_marks(_files_entry_name(intent))))  # most calls need none
-
-        def has_file_mark(mark: str) -> bool:
-            hashes = load_hashes()
-            if _TOO_MANY in hashes and mark.startswith(WRITTEN):
-                return True
-            return bool(hashes) and self.hash_mark(intent, mark) in hashes
-
-        return has_file_mark
 
     def count_retry(self, counted: Counted, retry_key: str) -> int:
         """Count this try, and return how many tries of the same action came before it.
@@ -245,7 +262,9 @@ def collect_facts(
     definition = action.tool_definition
     has_tool_changed = definition is not None and intent.tool_hash not in (None, definition_hash(definition))
     changed_tool = intent.tool_hash if has_tool_changed else None
-    subject = msgspec.structs.replace(subject, has_redaction_mark=reading.has_redaction_mark, changed_tool=changed_tool)
+    subject = msgspec.structs.replace(
+        subject, has_redaction_mark=reading.has_redaction_mark, changed_tool=changed_tool, is_unread=reading.is_unread
+    )
     recorded = to_recorded_facts(subject.facts, action, dict.fromkeys(computed, "computed") | sources)
     return ComputedFacts(subject, recorded, counted.features, level)
 
@@ -287,7 +306,7 @@ def remember_marks(history: AgentHistory, contexts: Iterable[int]) -> None:
 def get_history(ctx: GateContext) -> AgentHistory:
     """Return the history of the current agent."""
     control = ctx.control
-    return AgentHistory(control.policy, ctx.state, ctx.state.at_ms, ctx, control.is_within, control.keyed_hash)
+    return AgentHistory(control.policy, control.keyed_hash, ctx.state, ctx.state.at_ms, ctx, control.is_within)
 
 
 def _files_entry_name(intent: Intent) -> str:

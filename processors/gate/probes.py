@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from sluicegate.policies.parsing.work import Budget, OverBudget, spend_on_json
 from sluicegate.policies.probes.corrections import find_amounts, get_amount, infer_corrections, list_spellings
 from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like, renumber
 from sluicegate.policies.probes.flaws import build_statement, list_flaws
@@ -73,8 +74,11 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
 
 
 def build_probe(ctx: GateContext, pending: PendingProbe) -> Probe | None:
-    """Return a probe, or None if no wrong call would be asked about, or if the real job cannot be read."""
-    with suppress(SealingError, BadPayload):
+    """Return a probe, or None if no wrong call would be asked about, or if the real job cannot be read.
+
+    No probe is made from a job that is expensive to read. A later request takes its place.
+    """
+    with suppress(SealingError, BadPayload, OverBudget), Budget():
         return _ProbeMaker(ctx, pending).choose()
     return None
 
@@ -118,7 +122,11 @@ class _ProbeMaker:
         return None
 
     def _open(self, sealed: Sealed | None) -> Any:
-        return None if sealed is None else parse_strict(self._ctx.control.keys.open(sealed)[0])
+        if sealed is None:
+            return None
+        text = self._ctx.control.keys.open(sealed)[0]
+        spend_on_json(text)
+        return parse_strict(text)
 
     def _seal(self, value: Any, name: str) -> Sealed:
         key_id = self._source.payload.key_id

@@ -11,7 +11,7 @@ recorded reading if the content is erased. To learn something new from content, 
 `build_reading`; `verify` then needs no change.
 
 Reading changes no state, and does not depend on the agent's level or on the decision. So a job can wait between this
-stage and the next one, and the reading could be made in another process.
+stage and the next one, and an expensive reading can be made in another process (`read_outside.py`).
 """
 
 from __future__ import annotations
@@ -24,13 +24,14 @@ from msgspec.structs import replace
 
 from sluicegate.policies.calls.effects import TAGS, build_effects_title, select_shown
 from sluicegate.policies.output.marks import has_mark
+from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.rules.features import SHAPE_BINS, TARGET_BITS, hash_shape, hash_target
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.reasons import asks_once, iter_scopes
 from sluicegate.policies.snapshot.subject import NO_SESSION, Findings, accept_session, inspect_payload, merge_tags
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.gate.facts import AgentHistory, get_read_facts, to_recorded_facts
+from sluicegate.processors.gate.facts import ReadingHistory, get_read_facts, to_recorded_facts
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
@@ -66,6 +67,8 @@ class Content(NamedTuple):
     session: Session = NO_SESSION
     is_edited: bool = False
     """Whether ``intent`` is the result of edits that were applied in this step."""
+    text: bytes = b""
+    """The payload as JSON."""
 
 
 class Unreadable(NamedTuple):
@@ -97,7 +100,7 @@ def open_content(ctx: GateContext, intent: Intent, approval: Resolution | None =
     if job_hash(text, intent.topic, intent.agent_id, intent.risk_tags, salt) != intent.job_hash:
         message = "the job hash does not match payload, topic, agent, tags and salt; compute it again"
         return Unreadable("hash_mismatch", message)
-    return Content(intent, payload, session, is_edited)
+    return Content(intent, payload, session, is_edited, text)
 
 
 def _open_session(ctx: GateContext, intent: Intent) -> Session:
@@ -145,15 +148,16 @@ def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Seal
     return replace(intent, payload=sealed, job_hash=digest)
 
 
-def read_content(history: AgentHistory, keys: Keyring, content: Content) -> Reading | Unreadable:
+def read_content(history: ReadingHistory, keys: Keyring, content: Content) -> Reading | Unreadable:
     """Return the reading of a job's content; `ERASED` if its key was erased since the content was opened."""
+    spend_on_json(content.text)
     try:
         return build_reading(history, keys, content, inspect_content(history, content))
     except KeyErased:
         return ERASED
 
 
-def inspect_content(history: AgentHistory, content: Content) -> Findings:
+def inspect_content(history: ReadingHistory, content: Content) -> Findings:
     """Return the facts, tags and effects of a job, given the files that its conversation has written."""
     intent = content.intent
     has_file_mark = history.build_mark_test(intent)
@@ -162,7 +166,7 @@ def inspect_content(history: AgentHistory, content: Content) -> Findings:
     )
 
 
-def build_reading(history: AgentHistory, keys: Keyring, content: Content, findings: Findings) -> Reading:
+def build_reading(history: ReadingHistory, keys: Keyring, content: Content, findings: Findings) -> Reading:
     """Return the findings as the journal records them, with all else that the content decides. Raises KeyErased."""
     policy, intent, payload = history.policy, content.intent, content.payload
     action = policy.get_action(intent.topic)
@@ -196,7 +200,7 @@ def build_reading(history: AgentHistory, keys: Keyring, content: Content, findin
     if title is None and action.effects:
         title = build_effects_title(findings.effects)
     if title is not None:
-        reading.title = seal_title(title, keys, _get_key_id(intent))
+        reading.title = seal_title(title, keys, get_key_id(intent))
     if findings.effects:
         shown = msgspec.json.encode(select_shown(findings.effects))
         reading.effects = _seal_like_payload(keys, intent, shown)
@@ -205,16 +209,17 @@ def build_reading(history: AgentHistory, keys: Keyring, content: Content, findin
     return reading
 
 
-def _get_key_id(intent: Intent) -> str:
+def get_key_id(intent: Intent) -> str:
+    """Return the id of a job's key; empty if the job is not encrypted."""
     return "" if intent.payload.algorithm == NONE else intent.payload.key_id
 
 
 def _seal_like_payload(keys: Keyring, intent: Intent, text: bytes) -> Sealed:
-    salt, key_id = bytes(SALT_BYTES), _get_key_id(intent)
+    salt, key_id = bytes(SALT_BYTES), get_key_id(intent)
     return keys.seal(text, salt, key_id, intent.job_id) if key_id else wrap_unencrypted(text, salt)
 
 
-def _iter_scopes(history: AgentHistory, keys: Keyring, content: Content, findings: Findings) -> Iterator[Scope]:
+def _iter_scopes(history: ReadingHistory, keys: Keyring, content: Content, findings: Findings) -> Iterator[Scope]:
     """Yield what permits can name in a job. Most jobs match no rule that asks, so they need no scopes."""
     policy, intent = history.policy, content.intent
     tags = merge_tags(policy.get_action(intent.topic), (*intent.risk_tags, *findings.tags))
@@ -244,6 +249,13 @@ def disclose_subject(keys: Keyring, scope: Scope) -> Sealed | None:
         return None
 
 
+def list_derivable_tags(policy: CompiledPolicy, topic: str) -> set[str]:
+    """Return the risk tags that the content of a job on this topic can give."""
+    action = policy.get_action(topic)
+    tags: set[str] = {*TAGS} if action.reads_arguments else set()
+    return tags | policy.output_policy.phrase_classes if action.phrases else tags
+
+
 def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading) -> Reading:
     """Return a reading from elsewhere without what no content of this job could have given.
 
@@ -251,15 +263,12 @@ def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading)
     job's own key. An honest reading comes back unchanged. The payload in ``content`` is not used.
     """
     intent = content.intent
-    action, key_id = policy.get_action(intent.topic), _get_key_id(intent)
-    derivable: set[str] = {*TAGS} if action.reads_arguments else set()
-    if action.phrases:
-        derivable.update(policy.output_policy.phrase_classes)
+    action, key_id = policy.get_action(intent.topic), get_key_id(intent)
     edited = EditedPayload(payload=intent.payload, job_hash=intent.job_hash)
     return replace(
         reading,
         facts=to_recorded_facts(get_read_facts(policy, intent.topic, reading), action),
-        tags=sorted(derivable.intersection(reading.tags)),
+        tags=sorted(list_derivable_tags(policy, intent.topic).intersection(reading.tags)),
         schema_violation=None if action.payload_schema is None else reading.schema_violation,
         scopes=[replace(scope, subject=with_key_id(scope.subject, key_id), rules=[]) for scope in reading.scopes],
         title=with_key_id(reading.title, key_id),

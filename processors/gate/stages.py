@@ -25,7 +25,8 @@ from sluicegate.processors.gate.facts import (
 )
 from sluicegate.processors.gate.grant import grant_job
 from sluicegate.processors.gate.judge import Ruling, judge
-from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content, read_content
+from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content
+from sluicegate.processors.gate.read_outside import read_within_budget
 from sluicegate.processors.gate.request_limit import refuse_at_request_limit
 from sluicegate.processors.gate.requests import (
     request_break_glass_review,
@@ -64,7 +65,7 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     if approval.model_id is not None:  # the new policy may no longer let that model decide this job
         approval.model_id = None
         approval.invalidate()
-    reading = ctx.control.read_sealed(read_content, get_history(ctx), ctx.control.keys, content)
+    reading = read_within_budget(ctx, content)
     if isinstance(reading, Unreadable):
         close_unreadable(ctx, intent, job, reading)
         return
@@ -246,6 +247,10 @@ def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | 
 
     Tags that derive from the payload are known, and count here, only once the job has been read.
     """
+    if (offset := ctx.state.paused_at_offset) is not None:
+        if not ctx.control.state.is_resumed_after(intent.agent_id, offset):
+            return f"agent:{intent.agent_id}"
+        ctx.state.paused_at_offset = None
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
     return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
 

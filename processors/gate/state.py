@@ -43,6 +43,7 @@ from sluicegate.schemas.events import (
     Permit,
     Question,
     Reading,
+    Repeated,
     RuleRef,
     SameAction,
     Scope,
@@ -109,6 +110,8 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     reports: int = 0
     """How many jobs the agent has run itself and reported."""
     unreported: list[MissingReport] = msgspec.field(default_factory=list)
+    paused_at_offset: int | None = None
+    """The control offset at which the gate itself has paused the agent; see `unprocessable.py`."""
 
 
 GateContext = StepContext[GateState]
@@ -377,6 +380,21 @@ def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: 
 def get_job_state(job: JobEntry) -> JobState:
     """Return the state of a job, as far as the gate knows it."""
     return job.outcome or _OPEN_STATES[job.phase]
+
+
+def journal_repeat(ctx: GateContext, job_id: str, job: JobEntry) -> None:
+    """Tell the agent the state of a job that it has submitted again."""
+    ctx.journal(
+        Repeated,
+        job_id=job_id,
+        agent_id=ctx.key,
+        submission_seq=job.submission_seq,
+        decision=job.decision if job.decision_seq else None,
+        asks=job.asks if job.decision_seq else None,
+        decision_seq=job.decision_seq,
+        state=get_job_state(job),
+        attempt=job.attempt.number if job.phase == "granted" else 0,
+    )
 
 
 def submitted_hash(intent: Intent, job: JobEntry) -> str | None:

@@ -19,7 +19,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.processors.base.context import (
     DEFAULT_DESK,
     ENTRY_RETENTION_MS,
@@ -43,6 +42,7 @@ from sluicegate.processors.gate import (
     probes,
     refusals,
     trust,
+    unprocessable,
     unreported,
 )
 from sluicegate.processors.gate.ask import remember_denial
@@ -68,8 +68,8 @@ from sluicegate.processors.gate.state import (
     close_job,
     create_job,
     decode_intent,
-    get_job_state,
     get_submission_ids,
+    journal_repeat,
     load_job,
     mark_in_flight,
     save_job,
@@ -99,7 +99,6 @@ from sluicegate.schemas.events import (
     ReadingEvent,
     Reinstatement,
     Reopened,
-    Repeated,
     RequestKind,
     RequestTitle,
     Resolution,
@@ -145,6 +144,13 @@ def can_defer(ctx: GateContext, event: Event) -> bool:
     if not isinstance(event, Result):
         return False
     return event.succeeded and event.output_safety_decision == "ALLOW" and event.run_id is None
+
+
+def is_urgent(event: Event | None) -> bool:
+    """Return whether an input may overtake an agent's intents. An approval must not overtake a cancellation."""
+    if isinstance(event, Resolution):
+        return event.outcome != "approved" or event.origin != "gate" or event.kind in _NON_BLOCKING_HANDLERS
+    return isinstance(event, (Incident, PermitCommandForwarded, Question))
 
 
 # --- what agents send
@@ -206,15 +212,7 @@ def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> N
     if existing.job_hash != intent.job_hash:
         _refuse_intent(ctx, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
         return
-    ctx.journal(
-        Repeated,
-        **get_submission_ids(intent, existing),
-        decision=existing.decision if existing.decision_seq else None,
-        asks=existing.asks if existing.decision_seq else None,
-        decision_seq=existing.decision_seq,
-        state=get_job_state(existing),
-        attempt=existing.attempt.number if existing.phase == "granted" else 0,
-    )
+    journal_repeat(ctx, intent.job_id, existing)
 
 
 _TOO_LATE_REASONS: Final[dict[str, str]] = {
@@ -313,7 +311,14 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         remember_denial(ctx, intent, job, event)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
-        close_job(ctx, intent, job, "expired", "nobody answered in time", "desk")
+        close_job(
+            ctx,
+            intent,
+            job,
+            "expired",
+            unprocessable.REASON if event.is_given_up else "nobody answered in time",
+            "desk",
+        )
     else:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")
 
@@ -588,27 +593,6 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
         resume(ctx, decode_intent(ctx, job), job)
 
 
-def unprocessable(ctx: GateContext, event: Event | None, code: str, message: str) -> None:
-    """Refuse an input that cannot be processed. The agent and its run are told if they can be identified."""
-    checked = ctx.verify_input()
-    is_authenticated = (
-        checked.principal is not None and checked.principal.kind == "agent" and checked.principal.id == ctx.key
-    )
-    intent = event if isinstance(event, Intent) else None
-    subject = dict(ctx.record.headers).get("ce_subject", b"").decode("utf-8", errors="replace")
-    job_id = subject[:NAME_CHARS_MAX] if intent is None else intent.job_id
-    ctx.refuse(
-        job_id=job_id if is_authenticated else "",
-        agent_id=ctx.key,
-        subject="intent" if ctx.record.topic == INTENTS else "input",
-        code=code,
-        message=message,
-        authenticated=is_authenticated,
-        principal=checked.principal.key_id if checked.principal else None,
-        run_id=intent.run_id if is_authenticated and intent is not None else None,
-    )
-
-
 def finish(ctx: GateContext) -> None:
     """End a step: journal changes of the agent's score, and forward events about a workflow's job to its run."""
     trust.journal_scores(ctx)
@@ -642,6 +626,8 @@ PROCESSOR: Final = Processor(
     HANDLERS,
     accepts=accepts,
     after_handler=finish,
-    on_unprocessable=unprocessable,
+    on_unprocessable=unprocessable.on_unprocessable,
+    reads_outside=True,
+    is_urgent=is_urgent,
     can_defer=can_defer,
 )

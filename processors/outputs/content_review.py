@@ -18,11 +18,12 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.output.redaction import HELD
-from sluicegate.policies.output.review import Review
+from sluicegate.policies.output.review import UNREAD_REVIEW, Review
 from sluicegate.policies.parsing.json_paths import ROOT
+from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
-from sluicegate.schemas.errors import KeyErased, SealingError
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext, is_in_doubt
+from sluicegate.schemas.errors import KeyErased, SealingError, Unread
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_job_key_id
@@ -98,7 +99,7 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
     # A worker's review counts only for a document that the log does not hold, of which the content is the summary.
     is_summary = bool(event.parts) and SUMMARY.fullmatch(content.decode(errors="replace")[1:-1]) is not None
     if api_review is None or not (attempt.pool == AGENT_POOL or is_summary):
-        review = policy.review_output(content, attempt.topic, ctx.control.tenant)
+        review = _review_within_budget(ctx, event, content, attempt)
     else:
         review = Review(
             decision=api_review.decision,
@@ -114,6 +115,18 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
     if policy.is_review_observed(attempt.topic, event.agent_id):
         return Review(decision="ALLOW", rule=review.rule, document=content, classes=review.classes, observed=review)
     return review
+
+
+def _review_within_budget(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:
+    if is_in_doubt(ctx, event.job_id, attempt):
+        return UNREAD_REVIEW
+    control, args = ctx.control, (content, attempt.topic, ctx.control.tenant)
+    try:
+        return control.read_within_budget(
+            lambda: control.policy.review_output(*args), lambda: control.build_task(CompiledPolicy.review_output, *args)
+        )
+    except Unread:
+        return UNREAD_REVIEW
 
 
 def hold_if_breached(review: Review, breached: list[str]) -> Review:

@@ -42,6 +42,7 @@ DESTROY: Final = "destroy"
 """The choice to never release a held output."""
 LEASES_MAX: Final = 32
 """How many running jobs of an agent share one timer for their leases. Each further job has its own timer."""
+DOUBTS_MAX: Final = 16
 BREACHES_MAX: Final = 20
 """How many different broken constraints of one attempt are kept."""
 
@@ -58,6 +59,8 @@ class OutputsState(ProcessorState, kw_only=True):
     """When that timer fires; 0 if there is none."""
     untaken_check_ms: int = 0
     """When the timer fires that looks for grants that no worker has taken (`untaken.py`); 0 if there is none."""
+    doubts: dict[str, int] = msgspec.field(default_factory=dict)
+    """When an input could not be processed, by its job's id. An empty id stands for all jobs."""
 
 
 OutputsContext = StepContext[OutputsState]
@@ -83,6 +86,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     correlation_id: str | None = None
     began_by: str | None = None
     start_by_ms: int
+    granted_at_ms: int = 0
     granted_under: int = 0
     """The control offset of the grant. Only revocations after this offset apply to the attempt."""
     judged_tags: list[str] = []
@@ -133,6 +137,19 @@ def refuse(ctx: OutputsContext, event: WorkerEvent, code: str, message: str, *, 
         principal=f"worker/{event.worker_id}",
         ref=event.grant_id,
     )
+
+
+def add_doubt(ctx: OutputsContext, job_id: str) -> None:
+    """Remember that an input about a job could not be processed. If ``job_id`` is empty, it may be about any job."""
+    ctx.state.doubts[job_id] = ctx.at_ms
+    if len(ctx.state.doubts) > DOUBTS_MAX:
+        ctx.state.doubts = {"": ctx.at_ms}
+
+
+def is_in_doubt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> bool:
+    """Return whether an attempt may have started, or broken a constraint, without this step knowing."""
+    doubts = ctx.state.doubts
+    return bool(doubts) and attempt.granted_at_ms <= max(doubts.get(job_id, -1), doubts.get("", -1))
 
 
 def untrack_lease(ctx: OutputsContext, job_id: str) -> None:

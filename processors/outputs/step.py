@@ -21,7 +21,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.base.context import Handlers, Processor
+from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
 from sluicegate.processors.base.replies import forward_lost_attempt, forward_to_run
 from sluicegate.processors.outputs import untaken
 from sluicegate.processors.outputs.review import on_output, on_resolution
@@ -30,12 +30,15 @@ from sluicegate.processors.outputs.state import (
     LEASES_MAX,
     WORKER_EVENTS,
     Attempt,
+    AttemptIds,
     OutputsContext,
     OutputsState,
     WorkerEvent,
+    add_doubt,
     end_attempt,
     entry_name,
     get_attempt_ids,
+    is_in_doubt,
     refuse,
     untrack_lease,
 )
@@ -169,6 +172,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         correlation_id=event.correlation_id,
         began_by=event.began_by,
         start_by_ms=event.start_by_ms,
+        granted_at_ms=event.at_ms,
         granted_under=event.control_offset,
         may_be_audited=event.may_be_audited,
         judged_tags=event.judged_tags,
@@ -193,6 +197,11 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
 def _awaits_worker(attempt: Attempt) -> bool:
     """Return whether an attempt waits for a worker to take its grant, with no lease that would end the wait."""
     return attempt.phase == "open" and not attempt.lease_until_ms
+
+
+def _may_have_started(ctx: OutputsContext, job_id: str, attempt: Attempt) -> bool:
+    """Return whether a worker's start may have been given up. An agent runs nothing before its start is confirmed."""
+    return attempt.phase == "open" and attempt.pool != AGENT_POOL and is_in_doubt(ctx, job_id, attempt)
 
 
 def _unpark(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
@@ -317,6 +326,10 @@ def _park(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str =
 
 def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt, appended_ms: int) -> None:
     """Apply a worker's event that names the current attempt and its grant."""
+    is_running = not isinstance(event, (Started, GrantRefused, Lapsed))
+    if is_running and _may_have_started(ctx, event.job_id, attempt):
+        _start_attempt(ctx, event, attempt, event.worker_id)
+        ctx.put(entry_name(event.job_id), attempt)
     if attempt.report_within_ms and attempt.phase != "open" and isinstance(event, (Started, GrantRefused)):
         # Instances of the agent API share no lock. Each writes a start, and only the first lets the agent run the job.
         refuse(ctx, event, "taken", "this permission was taken or has ended, so it is not handed out", incident=False)
@@ -409,13 +422,14 @@ def _handle_started(ctx: OutputsContext, event: Started, attempt: Attempt, appen
     _unpark(ctx, event.job_id, attempt)
 
 
-def _start_attempt(ctx: OutputsContext, event: Started | Granted, attempt: Attempt, worker_id: str) -> None:
+def _start_attempt(ctx: OutputsContext, event: WorkerEvent | Granted, attempt: Attempt, worker_id: str) -> None:
     if _awaits_worker(attempt):
         untaken.forget(ctx, event.job_id)
     attempt.phase, attempt.worker_id = "started", worker_id
     attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
     _track_lease(ctx, event.job_id, attempt)
-    ctx.journal(AttemptStarted, **get_attempt_ids(event, attempt), worker_id=worker_id)
+    is_assumed = not isinstance(event, (Started, Granted))
+    ctx.journal(AttemptStarted, **get_attempt_ids(event, attempt), worker_id=worker_id, is_assumed=is_assumed)
 
 
 def _check_grant_at_start(
@@ -535,6 +549,16 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
         ctx.put(entry_name(job_id), attempt)
     if ctx.at_ms < attempt.lease_until_ms:
         return attempt.lease_until_ms
+    ids = AttemptIds(
+        job_id=job_id,
+        agent_id=ctx.key,
+        submission_seq=attempt.submission_seq,
+        grant_id=attempt.grant_id,
+        attempt=attempt.attempt,
+    )
+    if _may_have_started(ctx, job_id, attempt):
+        attempt.phase = "started"
+        ctx.journal(AttemptStarted, **ids, worker_id="", is_assumed=True)
     never_started = attempt.phase == "open"
     if attempt.report_within_ms:
         detail = f"the agent {'did not take its permission' if never_started else 'reported no output'} in time"
@@ -546,11 +570,7 @@ def _check_lease(ctx: OutputsContext, job_id: str, late_ms: int) -> int:
     end_attempt(ctx, job_id, attempt)
     ctx.journal(
         AttemptEnded,
-        job_id=job_id,
-        agent_id=ctx.key,
-        submission_seq=attempt.submission_seq,
-        grant_id=attempt.grant_id,
-        attempt=attempt.attempt,
+        **ids,
         outcome="lapsed" if never_started else "lost",
         has_started=not never_started,
         worker_id=attempt.worker_id,
@@ -579,12 +599,28 @@ def _handle_parked_timeout(ctx: OutputsContext, job_id: str) -> None:
         ctx.set_timer(name, parked.until_ms)
         ctx.note("timer", "waits once more", job_id, ctx.key)
         return
+    attempt = ctx.get(entry_name(job_id), Attempt)
+    if attempt is not None and _may_have_started(ctx, job_id, attempt):
+        _unpark(ctx, job_id, attempt)
+        return
     ctx.delete(name)
     ctx.state.parked -= len(parked.events)
     for raw in parked.events:
         event = ctx.codec.decode(raw)
         if isinstance(event, WORKER_EVENTS):
             refuse(ctx, event, "no_grant", f"there is no grant or start for attempt {event.attempt} of job `{job_id}`")
+
+
+def on_unprocessable(ctx: OutputsContext, event: Event | None, code: str, message: str) -> None:
+    """Answer an input that becomes a dead letter. Its job may have run, so the output is held without being read."""
+    if code in BUG_CODES and ctx.check_service_signature() is None:
+        add_doubt(ctx, getattr(event, "job_id", "")[:JOB_ID_CHARS_MAX])
+        if isinstance(event, Resolution):
+            event = msgspec.structs.replace(event, outcome="withdrawn")  # nothing is released
+        if event is not None:
+            ctx.processor.handle(ctx, event)
+            return
+    ctx.refuse(subject="input", code=code, message=message)
 
 
 HANDLERS: Final[Handlers[OutputsState]] = {
@@ -594,5 +630,13 @@ HANDLERS: Final[Handlers[OutputsState]] = {
     (OUTPUTS_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor(
-    "outputs", RESULTS, OutputsState, HANDLERS, accepts=accepts, after_handler=forward_to_run, can_defer=can_defer
+    "outputs",
+    RESULTS,
+    OutputsState,
+    HANDLERS,
+    accepts=accepts,
+    after_handler=forward_to_run,
+    can_defer=can_defer,
+    on_unprocessable=on_unprocessable,
+    reads_outside=True,
 )

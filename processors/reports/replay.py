@@ -117,6 +117,7 @@ INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is lon
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
 UNKNOWN_FILES: Final = "the decision depends on the files that an unreadable job has written"
+UNREAD: Final = "the gate could not read the payload"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
 _NEVER_MS: Final = 2**63
 
@@ -439,6 +440,8 @@ def _read_again(gate: DryGate, intent: Intent, event: ReadingEvent) -> _ReadAgai
     content, recorded = open_content(gate, intent), event.reading or Reading()
     if isinstance(content, Unreadable):
         return _ReadAgain(ERASED if content.code == PAYLOAD_ERASED else SEALED, gate.adopt_reading(intent, recorded))
+    if recorded.is_unread:  # it might crash this process too
+        return _ReadAgain(UNREAD, recorded)
     try:
         reading, effects = gate.read(content)
     except KeyErased:

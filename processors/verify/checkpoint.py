@@ -40,6 +40,8 @@ class KeyCheckpoint(msgspec.Struct, array_like=True):
     seq: int = 0
     control_offset: int = -1
     entries: dict[str, bytes] = {}
+    answered: dict[str, int] = {}
+    """The last offset that was answered for this key, by input topic."""
 
 
 class ProcessorCheckpoint(msgspec.Struct):

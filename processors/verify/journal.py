@@ -157,6 +157,7 @@ class _JournalReplay:
             if partition in (None, number)
         }
         self._answered: DiskDict[Position, None] = DiskDict(Position, None)
+        self._answered_by_key: DiskDict[bytes, dict[str, int]] = DiskDict(bytes, dict[str, int])
         self._deferred: set[Position] = set()
         """Inputs whose answers will be read next time."""
 
@@ -219,7 +220,7 @@ class _JournalReplay:
         last_answered = self._result.checkpoint.answered
         store = KeyState(before.entries)
         seq, control_offset = before.seq, before.control_offset
-        past_end = False
+        past_end, own_answered = False, dict(before.answered)
         for cause, members in groupby(self._check_order(key, before, events), _get_cause):
             group = list(members)
             # Once one input was not read, the key's state is unknown, so all its later events wait for the next run.
@@ -239,9 +240,11 @@ class _JournalReplay:
             self._answered[cause] = None
             topic, partition, offset = cause
             last_answered[topic, partition] = max(offset, last_answered.get((topic, partition), -1))
+            own_answered[topic] = max(offset, own_answered.get(topic, -1))
             self._replay_input(store, cause, group)
+        self._answered_by_key[key] = own_answered
         if self._log.ends is not None:
-            self._result.checkpoint.keys[key] = KeyCheckpoint(seq, control_offset, store.entries())
+            self._result.checkpoint.keys[key] = KeyCheckpoint(seq, control_offset, store.entries(), own_answered)
 
     def _replay_input(self, store: KeyState, cause: Position, group: EventGroup) -> None:
         """Run the step on the input at ``cause``, and compare the result with ``group``, the recorded answer."""
@@ -356,7 +359,7 @@ class _JournalReplay:
                 continue
             if position in self._deferred:
                 checkpoint.waiting.append(record)
-            elif record.offset < checkpoint.answered.get((record.topic, record.partition), -1):
+            elif record.offset < self._find_last_answered(record):
                 self._report.add_fault(
                     "skipped", position, f"`{processor.name}` answered later inputs of this partition, but not this one"
                 )
@@ -366,6 +369,13 @@ class _JournalReplay:
                 self._report.pending += 1
                 if self._log.ends is not None:
                     checkpoint.waiting.append(record)
+
+    def _find_last_answered(self, record: Record) -> int:
+        """Return the offset of the last answered input that must not overtake this one, or -1."""
+        if not self._step.processor.reads_outside:
+            return self._result.checkpoint.answered.get((record.topic, record.partition), -1)
+        before = self._before.keys.get(record.key) or KeyCheckpoint()
+        return self._answered_by_key.get(record.key, before.answered).get(record.topic, -1)
 
     @cached_property
     def _newest_ms(self) -> int:

@@ -419,7 +419,9 @@ class Replayer:
         # The step's changes are buffered, because only one of several runs may change the key's state.
         overlay = WriteBuffer(store)
         control.hours.differs = False
-        rerun = RerunResult(step(overlay, source, control), overlay, category, assumed=set(control.assumed))
+        code = control.find_kill_code()
+        outputs = step(overlay, source, control) if code is None else step.give_up(overlay, source, control, code)
+        rerun = RerunResult(outputs, overlay, category, assumed=set(control.assumed))
         if control.hours.differs:
             rerun.assumed.add("time_zone")
         return rerun

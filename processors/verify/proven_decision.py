@@ -14,7 +14,7 @@ import json
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
-from sluicegate.policies.rules.conditions import AGENT_FACTS
+from sluicegate.policies.rules.conditions import AGENT_FACTS, is_condition_name
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE
@@ -70,6 +70,8 @@ def recompute_decision(
         return f"its topic has no fact `{min(unknown_names)}`"
     facts = defaults | recorded
     for name, value in _recompute_facts(policy, intent, payload).items():
+        if _is_unread(decision) and is_condition_name(name) and facts[name] is None:
+            continue
         if not _is_same_fact(facts.get(name), value):
             source = "intent" if payload is ERASED_PAYLOAD else "payload"
             return f"the {source} has another `{name}`"
@@ -85,6 +87,10 @@ def recompute_decision(
     if reading is None or reading.facts != read_facts or recorded_tags != {*tags, *reading.tags}:
         return "its facts or risk tags are not those of its reading"
     return subject
+
+
+def _is_unread(decision: Decision) -> bool:
+    return decision.reading is not None and decision.reading.is_unread
 
 
 def _is_same_fact(recorded: FactValue, recomputed: FactValue) -> bool:
@@ -192,7 +198,9 @@ def _build_subject(
     if decision.observed is not None:
         rules += decision.observed.rules
     failed_checks = {rule.id for rule in rules if rule.layer == ACTIONS_LAYER}
-    if payload is not ERASED_PAYLOAD:
+    if _is_unread(decision):
+        schema_violation = None if action.payload_schema is None else ""
+    elif payload is not ERASED_PAYLOAD:
         schema_violation = action.find_schema_violation(payload)
     elif PAYLOAD_SCHEMA in failed_checks:
         schema_violation = ""  # The payload broke its schema. How it did so does not affect the decision.
@@ -210,4 +218,5 @@ def _build_subject(
         fault=schema_violation,
         has_redaction_mark=REDACTION_MARK in failed_checks,
         changed_tool=intent.tool_hash if has_changed else None,
+        is_unread=_is_unread(decision),
     )

@@ -24,7 +24,15 @@ from sluicegate.processors.outputs.content_review import RELEASE_REDACTED
 from sluicegate.processors.outputs.review import RELEASE
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, BY_USER, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, derive_id
+from sluicegate.schemas.ids import (
+    AGENT_POOL,
+    BY_FAILSAFE,
+    BY_KAFKA,
+    BY_USER,
+    CLOSED_BY_REVIEW,
+    GRANT_WITHDRAWN_DETAIL,
+    derive_id,
+)
 
 GATE_EVENTS: Final = (
     *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.AttemptLost),
@@ -111,6 +119,8 @@ class _Submission:
 
     def _accept_answer(self, cause: ev.Event | None, events: Sequence[ev.SubmissionEvent]) -> bool:
         is_current = self._granted is not None and getattr(cause, "grant_id", None) == self._granted.grant_id
+        if self.phase not in ("new", "closed") and getattr(events[0], "by", None) == BY_FAILSAFE:
+            return self._accept_close(events, "unknown" if self.phase == "granted" else "withdrawn")
         match self.phase, cause:
             case ("new", ev.Intent()) | ("held", ev.TimerFired() | ev.ComparisonAnswered()):
                 return self._accept_progress(events)
@@ -283,6 +293,8 @@ class _Attempt:
         if named != (granted.attempt, granted.submission_seq, granted.topic):
             return "is not the one that was granted"
         match previous, event:
+            case ev.Granted(), ev.AttemptStarted(is_assumed=True) if not isinstance(cause, ev.Started):
+                return None
             case ev.Granted(), ev.AttemptStarted():
                 is_granted = cause is granted or (
                     isinstance(cause, ev.Started)

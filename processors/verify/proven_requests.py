@@ -17,7 +17,7 @@ from sluicegate.processors.gate.requests import derive_request_id
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
-from sluicegate.schemas.ids import BY_MODEL, BY_POLICY, derive_id
+from sluicegate.schemas.ids import BY_FAILSAFE, BY_MODEL, BY_POLICY, derive_id
 
 _OPENED_FIELDS: Final = ("agent_id", "topic", "queue", "tier", "reason", "expires_at_ms")
 
@@ -53,7 +53,7 @@ def _agree(first: Any, second: Any, *fields: str) -> bool:
 def _is_same_end(resolved: ev.Resolved, resolution: ev.Resolution) -> bool:
     is_passed_on = resolved.outcome == "withdrawn" and (resolved.by or "").startswith(BY_MODEL)
     is_same = _agree(resolved, resolution, "request_id", "outcome", "choice", "kind", "is_unreliable")
-    return is_same and resolution.is_passed_on == is_passed_on
+    return is_same and (resolution.is_passed_on, resolution.is_given_up) == (is_passed_on, resolved.by == BY_FAILSAFE)
 
 
 def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
@@ -143,6 +143,8 @@ def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None
     # No person has ended this request: it has expired, was withdrawn, or was approved by its timeout.
     if request is None:
         return None  # `_iter_origin_faults` reports the missing request.
+    if (resolved.outcome, resolved.by, resolved.choice) == ("expired", BY_FAILSAFE, None):
+        return None  # This can overrule an approval. It never lets anything run.
     names_a_person = not is_approved_by_timeout and resolved.by not in (None, request.agent_id)
     if resolved.choice is not None or names_a_person:
         return f"is {resolved.outcome}, so nobody has decided it"

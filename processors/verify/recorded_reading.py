@@ -18,7 +18,8 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from sluicegate.processors.gate import read
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.processors.gate import read, read_outside
 from sluicegate.processors.gate.facts import AgentHistory
 from sluicegate.processors.gate.read import Content, Unreadable
 from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, GateContext
@@ -99,6 +100,13 @@ class RecordedReading:
             self.used_recorded = True
             taken.update(read.DETECTED_FIELDS, ["title"] if action.effects else [])
         return replace(reading, **{name: getattr(recorded, name) for name in taken})
+
+    def read_numbers(self, policy: CompiledPolicy, content: Content) -> list[ev.Fact]:
+        """As `read_outside.read_numbers`, or the recorded numbers if the content is erased."""
+        if content.payload is not ERASED_PAYLOAD:
+            return read_outside.read_numbers(policy, content)
+        recorded = read.restrict_reading(policy, content, self._reading)
+        return [fact for fact in recorded.facts if fact.source == "payload"]
 
     def disclose_subject(self, keys: Keyring, scope: ev.Scope) -> ev.Sealed | None:
         """As `read.disclose_subject`, or the envelope in the decision's offer if the key is missing."""

@@ -16,7 +16,10 @@ from typing import Any, Final, TypeVar, TypeVarTuple
 
 import msgspec
 
+from sluicegate.policies.output.review import UNREAD_CLASS
 from sluicegate.policies.parsing.hours import Hours
+from sluicegate.policies.snapshot.tasks import PolicyTask
+from sluicegate.processors.base.context import STEP_KILLED, STEP_KILLED_AGAIN
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
@@ -24,8 +27,19 @@ from sluicegate.processors.gate import probe_draws
 from sluicegate.processors.verify.local_time import RecordedHours
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
-from sluicegate.schemas.errors import KeyWithheld
-from sluicegate.schemas.events import AliasMatched, Closed, Journal, LoginAccepted, LoginChecked, Refused
+from sluicegate.schemas.errors import KeyWithheld, Unread
+from sluicegate.schemas.events import (
+    AliasMatched,
+    Closed,
+    Journal,
+    LoginAccepted,
+    LoginChecked,
+    Noted,
+    Quarantined,
+    ReadingEvent,
+    Refused,
+    Result,
+)
 from sluicegate.schemas.ids import BY_KAFKA
 from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, Signer, Verifier, parse_principal
 
@@ -49,6 +63,12 @@ class _FixedVerifier(msgspec.Struct, frozen=True):
 
     def verify(self, message: bytes, signature: bytes) -> bool:
         return self.is_valid
+
+
+def _is_unread(event: Journal) -> bool:
+    if isinstance(event, ReadingEvent):
+        return event.reading is not None and event.reading.is_unread
+    return isinstance(event, (Result, Quarantined)) and UNREAD_CLASS in event.classes
 
 
 class ReplayControl(Control):
@@ -122,6 +142,21 @@ class ReplayControl(Control):
         """As `Control.read_sealed`, but with the journal's answer, if there is one."""
         result: T = self.substitutes.get(function, function)(*args)
         return result
+
+    def read_within_budget(self, inline: Callable[[], T], describe: Callable[[], PolicyTask[T]]) -> T:
+        """Read without a budget, unless the journal says that reading has failed. That only makes a step stricter."""
+        if any(map(_is_unread, self._events)):
+            self.assumed.add("unread")
+            raise Unread("the journal says so")
+        return inline()
+
+    def find_kill_code(self) -> str | None:
+        """Return the code with which the step has given its input up, or None if the input has not killed it."""
+        for event in self._events:
+            if isinstance(event, Noted) and event.kind in (STEP_KILLED, STEP_KILLED_AGAIN):
+                self.assumed.add("step_killed")
+                return event.kind
+        return None
 
     def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
         """As `Control.is_within`, but as recorded if the gate may have had other time zone data."""

@@ -135,6 +135,8 @@ Assumption = Literal[
     "names_key",
     "epoch_key",
     "topic_missing",
+    "unread",
+    "step_killed",
     "time_zone",
     "older_detectors",
     "detectors_differ",
@@ -151,6 +153,8 @@ ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
     "names_key": "a check of the encrypted names in a login; their key is not here",
     "epoch_key": "a draw whose key is not published yet",
     "topic_missing": "that Kafka did not let the gate write the topic of a pool, so that a job did not run",
+    "unread": "that a payload or an output could not be read, so that the worst was assumed about it",
+    "step_killed": "that an input kept crashing a step, so that it became a dead letter",
     "time_zone": (
         "a fact of `between` for which this machine's time zone data gives another value; unless the gate had other "
         "data, THE FACT IS WRONG"

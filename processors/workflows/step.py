@@ -17,6 +17,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final
 
+import msgspec
+
 from sluicegate.files.faults import suggest
 from sluicegate.files.names import check_ids
 from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError
@@ -24,6 +26,7 @@ from sluicegate.policies.workflows.library import load_definition
 from sluicegate.policies.workflows.run import StepOutcome, TimerKind, new_run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
 from sluicegate.processors.base.context import (
+    BUG_CODES,
     ENTRY_RETENTION_MS,
     ERASED_REASON,
     PAYLOAD_ERASED,
@@ -411,6 +414,34 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
     ctx.note("forgotten", "the idempotency window of the run is over")
 
 
+def on_unprocessable(ctx: RunContext, event: Event | None, code: str, message: str) -> None:
+    """Refuse an input that becomes a dead letter, and cancel its run, which might otherwise go on or wait forever."""
+    loaded = load_run(ctx) if code in BUG_CODES else None
+    if loaded is not None and isinstance(event, Trigger) and loaded.start.trigger == event.payload:
+        ctx.note("trigger", "repeated: the run has already begun")
+        return
+    ctx.refuse(subject="input", code=code, message=message)
+    if loaded is None or isinstance(event, Trigger) or not _may_cancel(ctx, loaded):
+        return
+    machine = _build_state_machine(loaded)
+    machine.cancel("an input of this run could not be processed; see `sluicegate dead-letters`")
+    apply_effects(loaded, machine)
+    # A cancelled run still waits for the jobs that have started.
+    if isinstance(event, Result):
+        on_reply(ctx, msgspec.structs.replace(event, output=None))
+    elif isinstance(event, (Decision, Closed, Refused)):
+        on_reply(ctx, event)
+
+
+def _may_cancel(ctx: RunContext, loaded: LoadedRun) -> bool:
+    """Return whether the input comes from one of our services, from an operator, or from the run's own agent."""
+    if ctx.record.topic != TRIGGERS:
+        return ctx.check_service_signature() is None
+    checked = ctx.verify_input()
+    signer = checked.principal if checked.code is None else None
+    return signer is not None and (signer.kind == "operator" or signer.key_id == f"agent/{loaded.start.agent_id}")
+
+
 HANDLERS: Final[Handlers[RunState]] = {
     (TRIGGERS, Trigger): on_trigger,
     (TRIGGERS, RunCommand): on_command,
@@ -418,4 +449,4 @@ HANDLERS: Final[Handlers[RunState]] = {
     (RESOLUTIONS, Resolution): on_resolution,
     (WORKFLOWS_TIMERS, TimerFired): on_timer,
 }
-PROCESSOR: Final = Processor("workflows", RUNS, RunState, HANDLERS, accepts=accepts)
+PROCESSOR: Final = Processor("workflows", RUNS, RunState, HANDLERS, accepts=accepts, on_unprocessable=on_unprocessable)

@@ -167,7 +167,7 @@ def _build_context(
         caller.jobs,
         caller.calls,
         caller.conversations,
-        caller.large_reviews,
+        caller.reading,
         catalogue,
         check_not_revoked,
         job_id,

@@ -27,11 +27,12 @@ from sluicegate.api.calls.lifecycle import Calls
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.large_review import LargeReviews, ReviewProcess
+from sluicegate.api.reading import AgentReading
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.process.readers import Readers
 
 if TYPE_CHECKING:
     from sluicegate.api.oidc_tokens import OidcTokens
@@ -65,7 +66,7 @@ class TokenBucket:
 class Caller:
     """The jobs and the rate limits of one agent in this process."""
 
-    def __init__(self, backend: Backend, agent_id: str, review_process: ReviewProcess) -> None:
+    def __init__(self, backend: Backend, agent_id: str, readers: Readers) -> None:
         self.jobs = AgentJobs(backend, agent_id)
         self.calls, self.conversations = Calls(self.jobs), Conversations(self.jobs)
         self._settings = backend.settings
@@ -73,7 +74,7 @@ class Caller:
         self._bytes = TokenBucket()
         self._open_calls = 0
         self.large_bodies = asyncio.Semaphore(LARGE_BODIES_MAX)
-        self.large_reviews = LargeReviews(review_process)
+        self.reading = AgentReading(readers, agent_id, self.jobs.run_in_thread)
 
     @contextmanager
     def admit_call(self, *, reports: bool) -> Iterator[None]:
@@ -117,7 +118,7 @@ class Callers:
     """Identifies agents by their tokens, and keeps one `Caller` for each agent that has called this process."""
 
     def __init__(self, backend: Backend) -> None:
-        self._backend, self._review_process = backend, ReviewProcess()
+        self._backend, self._readers = backend, Readers()
         self._callers: dict[str, Caller] = {}
 
     @cached_property
@@ -158,7 +159,7 @@ class Callers:
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")
         if agent_id not in self._callers:
             try:
-                self._callers[agent_id] = Caller(self._backend, agent_id, self._review_process)
+                self._callers[agent_id] = Caller(self._backend, agent_id, self._readers)
             except BadInput:
                 advice = f"run `sluicegate agents add {agent_id}` on its machine"
                 raise Declined("unknown_agent", f"the agent API has no usable key of `{agent_id}`; {advice}") from None

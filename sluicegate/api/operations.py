@@ -21,7 +21,6 @@ from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
-from sluicegate.api.large_review import LargeReviews
 from sluicegate.api.models import (
     WAIT_SEC_MAX,
     CallLookup,
@@ -40,6 +39,7 @@ from sluicegate.api.models import (
     Wait,
     Withdrawn,
 )
+from sluicegate.api.reading import AgentReading
 from sluicegate.api.status import CANCELLED, JOINED, REPEATED, build_job_status, describe_edits, get_error_type
 from sluicegate.clients.jobs.intents import new_job_id
 from sluicegate.grants.decision import Start as Permission
@@ -50,10 +50,9 @@ from sluicegate.policies.output.loggable import (
     LoggableValue,
     has_summary,
     make_loggable,
-    make_output_loggable,
-    make_payload_loggable,
     restore,
 )
+from sluicegate.policies.snapshot.tasks import shorten_output, shorten_payload
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ConversationEnded
 from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
@@ -83,7 +82,7 @@ class RequestContext:
     jobs: AgentJobs
     calls: Calls
     conversations: Conversations
-    large_reviews: LargeReviews
+    reading: AgentReading
     catalogue: Catalogue
     check_not_revoked: Callable[[], Awaitable[None]]
     job_id: str
@@ -140,9 +139,9 @@ class RequestContext:
         """Convert a payload to its form in the log. A worker reads it from there, so a worker's is not shortened."""
         if self.catalogue.get_run_by(topic) == "worker":
             return LoggableValue(await self.jobs.run_in_thread(to_json_bytes, payload), {})
-        limits = await self.jobs.get_payload_bytes_max(), self.catalogue.policy.output_policy.detectors
+        bytes_max = await self.jobs.get_payload_bytes_max()
         is_observed = self.catalogue.is_observed(self.jobs.agent_id, topic)
-        loggable = await self.jobs.run_in_thread(make_payload_loggable, payload, *limits, is_observed=is_observed)
+        loggable = await self.reading.make_loggable(self.catalogue, shorten_payload, payload, bytes_max, is_observed)
         if loggable.parts:
             self.logged_bytes = len(loggable.content)
         return loggable
@@ -341,14 +340,14 @@ async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
     Give the model the `output` of the answer, never your own. Only the first report counts, so it is safe to repeat.
     Repeat it after a person has released a held output: only this answer has binary parts, and text above 900 kB.
     """
-    jobs, policy = ctx.jobs, ctx.catalogue.policy
+    jobs = ctx.jobs
     grant = (await jobs.permitted(ctx.job_id)).grant
     assert grant is not None
-    loggable = await jobs.run_in_thread(make_output_loggable, params.output, policy.output_policy.detectors)
+    loggable = await ctx.reading.make_loggable(ctx.catalogue, shorten_output, params.output)
     content, review = loggable.content, None
     size_bytes = len(content) + sum(len(part) - len(summary) for summary, part in loggable.parts.items())
     if len(content) > OUTPUT_BYTES_MAX:
-        review = await ctx.large_reviews.review(ctx.catalogue.documents, grant.topic, jobs.tenant, content)
+        review = await ctx.reading.review(ctx.catalogue, content, grant.topic, jobs.tenant)
         content = to_json_bytes(summarize(content, "application/json"))
     ctx.logged_bytes = len(content)
     outcome = {"succeeded": params.succeeded and not params.interrupted, "interrupted": params.interrupted}

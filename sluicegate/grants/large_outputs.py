@@ -28,7 +28,7 @@ from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.loggable import LoggableValue, make_output_loggable, restore
 from sluicegate.policies.output.redaction import REDACTED
-from sluicegate.policies.output.review import Review
+from sluicegate.policies.output.review import UNREAD_REVIEW, Review
 from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.schemas.events import ApiReview, Sealed, StoredPart
 from sluicegate.schemas.payload import SALT_BYTES, SUMMARY
@@ -54,7 +54,7 @@ class SplitOutput(NamedTuple):
     review: ApiReview | None = None
 
 
-def split_output(content: bytes, salt: bytes, policy: CompiledPolicy, topic: str, tenant: str) -> SplitOutput:
+def split_output(policy: CompiledPolicy, content: bytes, salt: bytes, topic: str, tenant: str) -> SplitOutput:
     """Split an output, which is strict JSON. ``salt`` must be the salt of the envelope that will hold the summary."""
     loggable = make_output_loggable(json.loads(content), policy.output_policy.detectors)
     if len(loggable.parts) > PARTS_MAX:
@@ -68,6 +68,12 @@ def split_output(content: bytes, salt: bytes, policy: CompiledPolicy, topic: str
     if review.decision != "ALLOW" and (redacted := review.document or review.redacted) is not None:
         parts[_label_redacted(summary)] = redacted
     return SplitOutput(to_json_bytes(summary), parts, to_api_review(review))
+
+
+def split_unread(content: bytes, salt: bytes) -> SplitOutput:
+    """Split an output that could not be read. All of it is one part, which only a person can release."""
+    summary = to_json_bytes(summarize(content, "application/json"))
+    return SplitOutput(summary, {_label_whole(salt): content}, to_api_review(UNREAD_REVIEW))
 
 
 def to_api_review(review: Review) -> ApiReview:

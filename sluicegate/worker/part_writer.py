@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import threading
@@ -13,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import msgspec
 
 from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX, Finished, build_failure
-from sluicegate.schemas.errors import InvariantBroken, SluicegateError, Unavailable
+from sluicegate.schemas.errors import InvariantBroken, SluicegateError, Unavailable, Unread
 from sluicegate.schemas.events import StoredPart
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.sealing import Keyring
@@ -22,10 +21,10 @@ from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.process.deadline import Deadline
+from sluicegate.streams.process.readers import Readers
 
 if TYPE_CHECKING:
     from sluicegate.grants.decision import WorkerControl
-    from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.schemas.codec import Codec
     from sluicegate.streams.settings import Settings
 
@@ -49,14 +48,15 @@ def _retry(work: Callable[[], T]) -> T:
 
 
 class PartWriter:
-    """Used by the threads of the jobs, one at a time, because the review of a large text needs much memory."""
+    """Used by the threads of the jobs. Reader processes split and review the outputs, and agents take turns there."""
 
     def __init__(self, settings: Settings, user: str, keys: Keyring, codec: Codec) -> None:
         self._settings, self._user, self._keys, self._codec = settings, user, keys, codec
         self._lock = threading.Lock()
         self._publisher: Publisher | None = None
-        self._policy: tuple[str, CompiledPolicy] | None = None
-        """The policy that was used last, and its name."""
+        self._policy: tuple[str, str] | None = None
+        """The name and the documents of the policy that was used last."""
+        self._readers = Readers()
 
     def store(self, control: WorkerControl, result: Finished) -> Finished:
         """Return a result whose content fits into the log. If a part cannot be written, the result lists it as lost.
@@ -66,15 +66,21 @@ class PartWriter:
         if len(result.content) <= OUTPUT_BYTES_MAX:
             return result
         # Most workers never need a policy, and importing its code takes a second.
-        from sluicegate.grants.large_outputs import split_output
+        from sluicegate.grants.large_outputs import split_output, split_unread
+        from sluicegate.policies.snapshot.tasks import PolicyTask
 
         grant, salt = result.grant, os.urandom(SALT_BYTES)
         with self._lock:
             try:
-                policy = _retry(lambda: self._load_policy(control, grant.policy_snapshot))
+                documents = _retry(lambda: self._load_policy(control, grant.policy_snapshot))
             except SluicegateError as error:
                 return build_failure(grant, "OutputTooLarge", f"the worker cannot review it: {error}")
-            split = split_output(result.content, salt, policy, grant.topic, self._settings.tenant)
+        task = PolicyTask(split_output, (result.content, salt, grant.topic, self._settings.tenant), documents)
+        try:
+            split = self._readers.submit(grant.agent_id, task).result().value  # the readers limit this wait
+        except Unread:
+            split = split_unread(result.content, salt)
+        with self._lock:
             try:
                 parts = _retry(lambda: self._write(result, split.parts))
             except SluicegateError as error:
@@ -82,11 +88,8 @@ class PartWriter:
                 parts = (StoredPart(part_id="", partition=0, offset=0),)
         return msgspec.structs.replace(result, content=split.content, api_review=split.review, parts=parts, salt=salt)
 
-    def _load_policy(self, control: WorkerControl, name: str) -> CompiledPolicy:
-        """Return the policy that a grant names. A worker does not know which policy is active."""
-        from sluicegate.policies.snapshot.compile import compile_bundle
-        from sluicegate.policies.snapshot.load import parse_documents
-
+    def _load_policy(self, control: WorkerControl, name: str) -> str:
+        """Return the documents of the policy that a grant names. A worker does not know which policy is active."""
         if self._policy is None or self._policy[0] != name:
             state = control if isinstance(control, ControlState) else ControlState()
             # A name has only a few digits of the digest. Taking the oldest means that no later policy can replace it.
@@ -94,7 +97,7 @@ class PartWriter:
             if entry is None:
                 raise InvariantBroken(f"policy `{name}` was never published")
             snapshot = CheckpointedFold(self._settings, self._user, self._codec).load_snapshot(state, entry)
-            self._policy = name, compile_bundle(parse_documents(json.loads(snapshot.rules_documents)))
+            self._policy = name, snapshot.rules_documents
         return self._policy[1]
 
     def _write(self, result: Finished, parts: dict[bytes, bytes]) -> tuple[StoredPart, ...]:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Sequence
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol, TypeVar, runtime_checkable
 
 import msgspec
 
@@ -104,6 +104,7 @@ class Store(Protocol):
 
 
 C_co = TypeVar("C_co", covariant=True)
+C_contra = TypeVar("C_contra", contravariant=True)
 C = TypeVar("C")
 
 
@@ -140,6 +141,33 @@ Step = Callable[[Store, Record, C], Sequence[OutputRecord]]
 
 If a step raises an exception, the process exits before anything is committed.
 """
+
+
+Stores = Callable[[bytes], Store]
+"""Returns the store of any key in one partition."""
+
+
+@runtime_checkable
+class PostponingStep(Protocol[C_contra]):
+    """A step that can keep a record in its state, and answer it in a later transaction."""
+
+    def process(self, stores: Stores, record: Record, control: C_contra) -> Sequence[OutputRecord] | None:
+        """Answer a record as a `Step` does, or keep it and return None."""
+        ...
+
+    def has_waiting(self, stores: Stores) -> bool:
+        """Return whether a partition has records that were kept."""
+        ...
+
+    def resume(
+        self, stores: Stores, partition: int, source: ControlSource[C_contra]
+    ) -> tuple[Record, Sequence[OutputRecord]] | None:
+        """Return one of those records with its outputs, or None if none can be answered yet. This does not wait."""
+        ...
+
+    def keep_only(self, partitions: set[int]) -> None:
+        """Free what is cached for all other partitions."""
+        ...
 
 
 def measure_output(output: OutputRecord) -> int:

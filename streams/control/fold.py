@@ -116,6 +116,7 @@ ACTIVATED_MAX: Final = 100
 """Number of earlier activations that are remembered; older snapshots can be published again."""
 ID_CHARS_MAX: Final = 1_000
 """How much of a command id a gate echoes. A writer could otherwise make the acknowledgement too large for Kafka."""
+RESUMED_AGENTS_MAX: Final = 1_000
 
 
 class ControlFold:
@@ -579,6 +580,9 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
         if event.scope == EVERYTHING and state.loss is not None:
             changes["loss"] = msgspec.structs.replace(state.loss, is_resumed=True)
+        if event.scope.startswith("agent:"):
+            resumed = state.resumed_agents | {event.scope.removeprefix("agent:"): record.offset}
+            changes["resumed_agents"] = dict(sorted(resumed.items(), key=lambda pair: pair[1])[-RESUMED_AGENTS_MAX:])
         if event.reason == IGNORE_UNKNOWN and event.by.startswith("operator/"):
             changes["unknown_at"] = None
     elif event.kind == "set_level":

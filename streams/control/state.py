@@ -140,6 +140,8 @@ class ControlState(msgspec.Struct, frozen=True):
     active: Snapshot | None = None
     settings: StepSettings = StepSettings()
     pauses: tuple[str, ...] = ()
+    resumed_agents: dict[str, int] = {}
+    """For the agents that were resumed last, the offset of that command. It also ends a pause by the gate itself."""
     stops: tuple[Stop, ...] = ()
     revocations: tuple[Revocation, ...] = ()
     loss: Loss | None = None
@@ -244,6 +246,10 @@ class ControlState(msgspec.Struct, frozen=True):
     def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None:
         """The first paused scope that covers a job, or None."""
         return next((scope for scope in self.pauses if is_covered(scope, agent_id, topic, tags, job_id)), None)
+
+    def is_resumed_after(self, agent_id: str, control_offset: int) -> bool:
+        """Whether an operator has resumed an agent after this offset."""
+        return self.resumed_agents.get(agent_id, -1) > control_offset
 
     def find_stops_after(
         self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str

@@ -6,7 +6,7 @@ too.
 
 The watchdog therefore runs in its own thread. It receives the signals and passes them on to the main thread. It ends
 the process if the process does not stop within `STOP_SEC_MAX` after a signal, or if a watched loop makes no progress
-for `ITERATION_SEC_MAX`.
+for `ITERATION_SEC_MAX`. Time in which the whole process is suspended does not count.
 
 A supervisor then starts the process again under the same name. Kafka aborts the transaction that was open, so nothing
 is lost or done twice.
@@ -33,6 +33,8 @@ log = logging.getLogger(__name__)
 
 ITERATION_SEC_MAX: Final = 30.0
 """How long one iteration of a processor's loop may take: a wait for Kafka (25 s), or a transaction (27 s)."""
+BLOCKED_CPU_SHARE: Final = 0.005
+"""Work that uses less than this share of a core counts as blocked."""
 STOP_SEC_MAX: Final = 8.0
 """How long a process may take to stop after SIGTERM. The supervisor kills it after 10 s."""
 EXIT_HUNG: Final = 1
@@ -41,6 +43,38 @@ POLL_SEC: Final = 1.0
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 WAKE_SIGNAL: Final = signal.SIGURG
 """Interrupts a blocking call of the main thread; it has no other effect."""
+
+
+class WorkTimer:
+    """Tells work that hangs from work on a slow machine. The working thread uses it as a context manager."""
+
+    def __init__(self) -> None:
+        self._clock: int | None = None
+        self._began_cpu_sec: float | None = None
+        self._progress = 0.0, 0.0
+        """The CPU time and the wall time when the work was last seen to use the CPU."""
+
+    def __enter__(self) -> None:
+        if self._clock is None:
+            find_clock = getattr(time, "pthread_getcpuclockid", None)  # macOS has no clock for another thread
+            self._clock = find_clock(threading.get_ident()) if find_clock else time.CLOCK_PROCESS_CPUTIME_ID
+        self._progress = time.clock_gettime(self._clock), time.monotonic()
+        self._began_cpu_sec = self._progress[0]
+
+    def __exit__(self, *_: object) -> None:
+        self._began_cpu_sec = None
+
+    def measure_sec(self, otherwise: float) -> float:
+        """Return for how long the work has computed, or has been blocked; ``otherwise`` if there is no work now."""
+        began = self._began_cpu_sec
+        if began is None or self._clock is None:
+            return otherwise
+        with suppress(OSError):  # the thread has just ended
+            cpu_sec = time.clock_gettime(self._clock)
+            if cpu_sec - self._progress[0] >= ITERATION_SEC_MAX * BLOCKED_CPU_SHARE:
+                self._progress = cpu_sec, time.monotonic()
+            return max(cpu_sec - began, time.monotonic() - self._progress[1])
+        return otherwise
 
 
 class Watchdog:
@@ -75,6 +109,7 @@ class Watchdog:
 
     def _run(self) -> None:
         stop_by: float | None = None
+        stalled_sec = 0.0
         while True:
             with suppress(queue.Empty):
                 received = self._signals.get(timeout=POLL_SEC)
@@ -87,7 +122,12 @@ class Watchdog:
                 stop_by = stop_by or time.monotonic() + STOP_SEC_MAX
             if stop_by is not None and time.monotonic() > stop_by:
                 _exit_hung(f"this process did not stop within {STOP_SEC_MAX:g} s after a signal")
-            if any(iteration_sec() > ITERATION_SEC_MAX for iteration_sec in self._loops):
+            if not self._loops:
+                continue
+            # A parser's C code can keep this thread from running. The kernel then ends the process with SIGPROF.
+            signal.setitimer(signal.ITIMER_PROF, ITERATION_SEC_MAX)
+            stalled_sec = min(stalled_sec + POLL_SEC, max(iteration_sec() for iteration_sec in self._loops))
+            if stalled_sec > ITERATION_SEC_MAX:
                 _exit_hung(f"this process hangs: it has made no progress for {ITERATION_SEC_MAX:g} s")
 
 

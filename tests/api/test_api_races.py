@@ -13,10 +13,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import httpx2
-import msgspec
 import pytest
 
-from sluicegate.api import app, large_review
+from sluicegate.api import app
 from sluicegate.api.callers import BODY_BYTES_MAX, Caller
 from sluicegate.api.jobs import agent_jobs, backend, copies
 from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
@@ -24,13 +23,13 @@ from sluicegate.api.jobs.feed import TOPICS, IndexFeed
 from sluicegate.api.jobs.job import derive_runner_id
 from sluicegate.coding_agents.claude_code.hooks import SECRET_EDIT, UNCERTAIN_EDIT
 from sluicegate.coding_agents.endpoints import OPERATIONS
-from sluicegate.policies.output.review import Review
 from sluicegate.processors.base.context import REQUIRED_SIGNERS
 from sluicegate.schemas.errors import KeyErased, Unavailable
 from sluicegate.schemas.events import ApiReview, AttemptStarted, Closed, Intent, Output, Result, TokenChanged
 from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.streams.contract.engine import OutputRecord
 from sluicegate.streams.keys.identity import Ed25519Verifier
+from sluicegate.streams.process.readers import Readers
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views.jobs import CLAIM_MS_MAX
 from sluicegate.testing.tenant import SIGNERS
@@ -252,26 +251,6 @@ def test_an_output_that_claude_code_keeps_is_in_the_log_once(
     assert api_world.verify().faults == []
 
 
-def test_one_process_reviews_large_outputs_one_after_the_other(api_world: ApiWorld) -> None:
-    """Starting it takes longer than most reviews. One that has died is replaced."""
-    documents = api_world.state().active.documents  # type: ignore[union-attr]  # a policy is active
-    request = msgspec.msgpack.encode((documents, "job.own.read", "default", b'"card 4111 1111 1111 1111"'))
-
-    async def list_processes() -> list[int]:
-        process, pids = large_review.ReviewProcess(), []
-        for is_killed in (False, True, True):
-            assert (await process.review(request)).decision == "REDACT"
-            assert process._process is not None
-            pids.append(process._process.pid)
-            if is_killed:
-                process._process.kill()
-                await process._process.wait()
-        return pids
-
-    first, second, third = asyncio.run(list_processes())
-    assert first == second != third
-
-
 def test_a_grant_of_an_unknown_gate_is_no_permission(api_world: ApiWorld) -> None:
     """The right to write the topic is not enough."""
     api_world.api.gates = {}
@@ -339,7 +318,7 @@ def test_a_withdrawal_follows_a_job_that_goes_back_on_hold(api_world: ApiWorld) 
 
 def test_calls_that_begin_together_share_the_limit_of_bytes(api_world: ApiWorld) -> None:
     """Their bodies arrive after all the calls were admitted."""
-    caller = Caller(api_world.api, "deployer", large_review.ReviewProcess())
+    caller = Caller(api_world.api, "deployer", Readers())
     caller.count_bytes(100 * BODY_BYTES_MAX)
     with pytest.raises(Declined, match="bytes a second"):
         caller.count_bytes(1)
@@ -398,32 +377,6 @@ def test_a_call_whose_output_does_not_fit_into_the_log_has_not_failed(api_world:
     assert (actual["state"], actual["output"] == "x" * 1_500_000) == ("succeeded", True)
     assert api_world.last("job.outputs", Output).output_size_bytes < 200
     assert api_world.verify().faults == []
-
-
-def test_agents_take_turns_with_their_large_outputs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """An agent with many reports delays another by only one review. A repeated report is reviewed once.
-
-    Reviews never overlap, because they share one pipe, from which an agent could read another agent's result.
-    """
-    reviewed, in_progress, overlapping = [], set[bytes](), list[bytes]()
-
-    async def note(_: object, request: bytes) -> bytes:
-        overlapping.extend(in_progress)
-        in_progress.add(request)
-        await asyncio.sleep(0)  # lets every other review begin that is not waiting for a lock
-        in_progress.remove(request)
-        reviewed.append(request[-2:])
-        return msgspec.msgpack.encode(Review(decision="ALLOW", rule=""))
-
-    async def report_all() -> None:
-        process = large_review.ReviewProcess()
-        agents = {name: large_review.LargeReviews(process) for name in b"ab"}
-        await asyncio.gather(*(agents[item[0]].review("", "", "", item) for item in b"a1 a2 a2 a3 b1".split()))
-
-    monkeypatch.setattr(large_review.ReviewProcess, "_exchange", note)
-    asyncio.run(report_all())
-    assert reviewed == b"a1 b1 a2 a3".split()
-    assert overlapping == []
 
 
 def test_a_workers_review_of_its_own_output_counts_for_nothing() -> None:

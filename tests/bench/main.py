@@ -19,6 +19,7 @@ import msgspec
 from tests.bench import (
     agents,
     api,
+    cost,
     desk,
     figures,
     gate,
@@ -134,6 +135,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
         cluster, results, rounds=size.rounds, jobs=size.jobs, records=10 * size.events, idle_sec=size.idle_sec
     ),
     "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
+    "cost": lambda _, results, size: cost.measure(results, rounds=size.rounds, count=size.jobs // 2),
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
     "passwords": lambda _, results, size: passwords.measure(results, count=100 if size.rounds > 1 else 1),
     "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),

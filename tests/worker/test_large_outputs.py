@@ -30,7 +30,7 @@ class LargeJob:
         self.world = world = make_erasure_world(folder)
         make_granted_job(world)
         world.start(grant := world.grants("j1")[-1])
-        split = split_output(json.dumps(output).encode(), SALT, world.policy, grant.topic, TENANT)
+        split = split_output(world.policy, json.dumps(output).encode(), SALT, grant.topic, TENANT)
         keys = PartKeys(world.keys, grant.payload.key_id)
         self.records = {keys.name(label): list(keys.encrypt(label, part)) for label, part in split.parts.items()}
         parts = tuple(StoredPart(part_id=part_id, partition=0, offset=0) for part_id in self.records)

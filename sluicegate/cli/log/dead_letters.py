@@ -30,6 +30,7 @@ from sluicegate.text.safe_text import escape_line
 
 if TYPE_CHECKING:
     from sluicegate.schemas.events import DeadLetter
+    from sluicegate.streams.control.state import ControlState
 
 TOPIC = DEAD_LETTERS
 PREVIEW_BYTES = 512
@@ -111,6 +112,16 @@ def _read_dead_letters(out: Output) -> Iterator[tuple[str, DeadLetter]]:
         event = codec.decode_or_none(record.value)
         if isinstance(event, DeadLetter):
             yield f"{record.partition}/{record.offset}", event
+
+
+def list_paused_by_gate(out: Output, state: ControlState) -> dict[str, str]:
+    """Return the scopes that the gate has paused by itself, each with the position of the dead letter that says why."""
+    paused = {}
+    for position, dead_letter in _read_dead_letters(out):
+        agent_id, offset = dead_letter.key.decode(errors="replace"), dead_letter.paused_at_offset
+        if offset is not None and not state.is_resumed_after(agent_id, offset):
+            paused[f"agent:{agent_id}"] = position
+    return paused
 
 
 def _find_dead_letter(out: Output, position: str) -> DeadLetter:

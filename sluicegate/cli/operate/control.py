@@ -17,6 +17,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
+from msgspec.structs import replace
 from typer import Argument, Option
 
 from sluicegate.admin import commands
@@ -24,6 +25,7 @@ from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, parse_run_id
 from sluicegate.cli.operate.losses import warn_of_loss
+from sluicegate.cli.log.dead_letters import list_paused_by_gate
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
@@ -69,12 +71,16 @@ def show(as_json: JsonOption = False) -> None:
 
     out = Output(as_json)
     state, now_ms = load_control_state(load_settings()), wall_clock.now_ms()
+    by_gate = list_paused_by_gate(out, state)
+    state = replace(state, pauses=(*dict.fromkeys([*state.pauses, *by_gate]),))
     proposed = state.proposed
     check_gates_agree(out, load_settings(), state)
     comparison = {} if proposed is None else compare_with_active(state, to_bundle(proposed.snapshot), proposed.settings)
     out.print_json(state_to_dict(state, now_ms, comparison))
     _print_state(out, state, now_ms)
     warn_of_loss(out, load_settings(), state.loss)
+    for scope, position in by_gate.items():
+        out.say(f"the gate itself has paused {escape_line(scope)}; `sluicegate dead-letters {position}` says why")
     if proposed is not None:
         print_proposal(out, state, proposed, comparison["difference"])
     out.suggest(
@@ -179,7 +185,8 @@ def resume(
         return
     _check_scope(scope)
     check_not_renumbered(load_settings(), AUDITOR_LOGIN)
-    paused = load_control_state(load_settings()).pauses
+    state = load_control_state(load_settings())
+    paused = state.pauses if scope in state.pauses else (*state.pauses, *list_paused_by_gate(Output(as_json), state))
     if scope not in paused:
         paused_text = ", ".join([f"`{escape_line(paused_scope)}`" for paused_scope in paused]) or "nothing"
         raise BadInput(f"scope `{scope}` is not paused; paused now: {paused_text}")

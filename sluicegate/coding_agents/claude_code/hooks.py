@@ -150,7 +150,7 @@ async def _find_objection(ctx: RequestContext, topic: str, value: LoggableValue)
     jobs, policy = ctx.jobs, ctx.catalogue.policy
     if policy.is_review_observed(topic, jobs.agent_id):
         return None
-    review = await jobs.run_in_thread(policy.review_output, value.content, topic, jobs.tenant)
+    review = await ctx.reading.review(ctx.catalogue, value.content, topic, jobs.tenant)
     return None if review.decision == "ALLOW" else review
 
 
