@@ -262,7 +262,8 @@ class Repeated(SubmissionEvent, kw_only=True):
     """The same intent was submitted again: it gets the same answer and no second grant."""
 
     decision: Annotated[DecisionKind | None, "the decision; null if the job is on hold and not judged yet"] = None
-    asks: Annotated[Asked | None, "who was asked by that decision; null without one"] = None
+    asks: Annotated[Asked | None, "who was last asked about the job; null without a decision"] = None
+    basis: Annotated[list[str], "the kinds of basis of the job's grants so far, sorted"] = []
     decision_seq: Annotated[int, "seq of the decision; 0 without one"]
     state: JobState
     attempt: Annotated[int, "the attempt that is granted; 0 if none is"] = 0

@@ -263,6 +263,7 @@ class Share(msgspec.Struct, kw_only=True):
     group: Annotated[str, "owner of the agent if the sum is one owner's, and the topics that share it"]
     amount: Annotated[int, "what the job adds, in millionths"]
     slice: Annotated[int, "slice of the window that already has it; -1 for none"]
+    increase: Annotated[int, "by how much the amount has grown since it was counted, in millionths"] = 0
 
 
 class Total(msgspec.Struct, kw_only=True):

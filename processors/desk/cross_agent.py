@@ -104,7 +104,7 @@ def _save_action(ctx: DeskContext, action: str, entry: ActionEntry) -> None:
 
 
 def _add_share(ctx: DeskContext, share: Share) -> Total | None:
-    """Add a job's share to a sum, unless the window has counted the job already, and return the total.
+    """Add to a sum what it has not counted of a job's share yet, and return the total.
 
     Return None if this version cannot parse the window's name.
     """
@@ -114,10 +114,10 @@ def _add_share(ctx: DeskContext, share: Share) -> Total | None:
     name = f"sum/{share.group}/{share.window}"
     stored = ctx.get(name, WindowSum)
     slices = {} if stored is None else stored.slices
-    counted_slice = share.slice
-    if counted_slice < get_oldest_slice(window, ctx.at_ms):
-        counted_slice = ctx.at_ms // window.slice_ms
-        slices = add_to_window(slices, window, ctx.at_ms, share.amount)
+    is_counted = share.slice >= get_oldest_slice(window, ctx.at_ms)
+    counted_slice = share.slice if is_counted else ctx.at_ms // window.slice_ms
+    if not is_counted or share.increase:
+        slices = add_to_window(slices, window, ctx.at_ms, share.increase if is_counted else share.amount)
         forget_at_ms = ctx.at_ms + window.length_ms + window.slice_ms
         ctx.put_expiring(name, WindowSum(forget_at_ms, slices), queue=f"sums/{window.length_ms}", new=stored is None)
     return Total(window=share.window, amount=sum_window(slices, window, ctx.at_ms), slice=counted_slice)

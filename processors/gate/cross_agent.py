@@ -81,7 +81,8 @@ def list_shares(ctx: GateContext, intent: Intent, job: JobEntry, reading: Readin
                 owner_prefix = f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/"
             group = f"{owner_prefix}{action.window_groups.get(window.fact, '')}"
             counted_slice = job.counted.window_slices.get(window.name, -1)
-            shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice))
+            increase = job.counted.raise_share(window.name, amount)
+            shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice, increase=increase))
     return shares
 
 

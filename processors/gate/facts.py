@@ -67,6 +67,8 @@ TOO_MANY_MARKS: Final = 0
 """Stands for the marks that exceed one of these limits."""
 TRIES_QUEUE: Final = "tries"
 TOPICS_QUEUE: Final = "topics"
+ENTRY_PREFIXES: Final = {"first_time_action": "topic/", "retry_count": "tries/"}
+"""How the names of the entries begin from which these facts are computed."""
 FactValues = Mapping[str, FactValue]
 
 
@@ -314,11 +316,11 @@ def _files_entry_name(intent: Intent) -> str:
 
 
 def _profile_entry_name(topic: str) -> str:
-    return f"topic/{topic}"
+    return ENTRY_PREFIXES["first_time_action"] + topic
 
 
 def _tries_entry_name(key: str) -> str:
-    return f"tries/{key}"
+    return ENTRY_PREFIXES["retry_count"] + key
 
 
 def _score_anomaly(
@@ -367,7 +369,8 @@ def _update_windows(
 ) -> dict[str, FactValue]:
     """Add this intent to the agent's time windows and return their sums. An unknown amount gives an unknown sum.
 
-    A job that is judged again is not added again, unless the slice in which it was counted has left the window.
+    A job that is judged again is not added again, unless the slice in which it was counted has left the window. If a
+    reviewer has raised its amount, the difference is added.
     """
     at_ms = history.at_ms
     windows = [window for window in history.policy.windows if window.over == "agent"]
@@ -386,7 +389,10 @@ def _update_windows(
             name = f"*/{window.name}"
         slices = stored.get(name, {})
         is_counted = counted.window_slices.get(window.name, -1) >= get_oldest_slice(window, at_ms)
-        if not is_counted:
+        increase = counted.raise_share(window.name, share)
+        if is_counted and increase:
+            slices = stored[name] = add_to_window(slices, window, at_ms, increase)
+        elif not is_counted:
             slices = stored[name] = add_to_window(slices, window, at_ms, share)
             counted.window_slices[window.name] = at_ms // window.slice_ms
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))

@@ -106,6 +106,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     job.phase, job.attempt.by_agent = "granted", by_agent
     job.attempt.number, job.attempt.grant_id, job.attempt.is_reinstated = attempt, grant_id, False
     job.attempt.granted_at_ms = ctx.at_ms
+    job.basis_kinds = sorted({*job.basis_kinds, *(entry.kind for entry in grant_event.basis)})
     job.attempt.failures_count = action.failures_count
     # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,
     # that call may be gone, and another call must be able to take the grant.

@@ -92,7 +92,9 @@ def decide_on_reading(
     request_id = ask(ctx, intent, job, ruling, choice)
 
     decision = _journal_decision(ctx, intent, job, ruling, choice, request_id)
-    job.decision, job.asks, job.decision_seq = decision.decision, decision.asks, decision.seq
+    job.decision, job.decision_seq = decision.decision, decision.seq
+    if decision.asks != "nobody":
+        job.asks = decision.asks
     job.judged.policy_digest = decision.policy_digest
     job.review.domain = trust.get_counted_domain(ctx, intent.topic)
     if decision.decision == "DENY":

@@ -151,6 +151,8 @@ class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     window_slices: dict[str, int] = {}
     """For each time window that has counted the job, the number of the slice in which it was counted."""
+    window_shares: dict[str, int] = {}
+    """What those windows have counted for the job, in millionths."""
     created_files: tuple[str, list[int]] | None = None
     """The name of its conversation's `FileMarks` entry, and the hashes to add there if the job succeeds."""
     earlier_tries: int = -1
@@ -159,6 +161,12 @@ class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The hash by which retries of the same action are recognised."""
     features: list[int] = []
     """The job's features for the anomaly score."""
+
+    def raise_share(self, window: str, share: int) -> int:
+        """Remember the job's share of a window. Return by how much it has grown, as after a reviewer's edit."""
+        before = self.window_shares.get(window, share)
+        self.window_shares[window] = max(before, share)
+        return max(0, share - before)
 
 
 class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -309,17 +317,19 @@ class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class _KeptWhenClosed(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A closed entry stays for the whole idempotency window, so it keeps no more than these fields."""
+    """A closed entry stays for the whole idempotency window, so it keeps only these fields, under short names."""
 
     phase: Literal["held", "asked", "confirming", "granted", "closed"]
     job_hash: str
     edited_hash: str | None = None
     """The hash of the job after a person edited it; ``job_hash`` is the submitted one."""
-    submission_seq: int = 0
+    submission_seq: int = msgspec.field(default=0, name="seq")
     """The sequence number of the job's first event. It distinguishes this job from earlier ones with the same id."""
     decision: DecisionKind = "DENY"
     asks: Asked = "nobody"
-    decision_seq: int = 0
+    basis_kinds: list[str] = msgspec.field(default_factory=list, name="basis")
+    """With ``asks``, what `JobView` says about the whole job. An agent that retries has not read the earlier events."""
+    decision_seq: int = msgspec.field(default=0, name="decided")
     outcome: JobOutcome | None = None
     forget_at_ms: int = 0
     review: LaterReview = msgspec.field(default_factory=LaterReview)
@@ -391,6 +401,7 @@ def journal_repeat(ctx: GateContext, job_id: str, job: JobEntry) -> None:
         submission_seq=job.submission_seq,
         decision=job.decision if job.decision_seq else None,
         asks=job.asks if job.decision_seq else None,
+        basis=job.basis_kinds,
         decision_seq=job.decision_seq,
         state=get_job_state(job),
         attempt=job.attempt.number if job.phase == "granted" else 0,

@@ -22,7 +22,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import StepContext, WriteBuffer
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.ask import Choice, choose_whom_to_ask
-from sluicegate.processors.gate.facts import AgentHistory, get_history
+from sluicegate.processors.gate.facts import ENTRY_PREFIXES, AgentHistory, get_history
 from sluicegate.processors.gate.judge import Ruling, judge
 from sluicegate.processors.gate.read import Content, build_reading, inspect_content
 from sluicegate.processors.gate.stages import keep_title_and_tags
@@ -75,6 +75,9 @@ class _MemoryState(WriteBuffer):
     def delete(self, name: str) -> None:
         self._writes.pop(name, None)
 
+    def delete_all(self, prefix: str) -> None:
+        self._writes = {name: value for name, value in self._writes.items() if not name.startswith(prefix)}
+
 
 class _TriedControl(Control):
     """A policy that was never published, without any commands."""
@@ -89,7 +92,8 @@ class DryGate(StepContext[GateState]):
 
     def __init__(self, agent_id: str, policy: CompiledPolicy, keys: Keyring | None = None) -> None:
         codec = Codec(get_registry(""))
-        super().__init__(PROCESSOR, codec, _NO_INPUT, agent_id, _MemoryState(), _TriedControl(policy, keys))
+        self._memory = _MemoryState()
+        super().__init__(PROCESSOR, codec, _NO_INPUT, agent_id, self._memory, _TriedControl(policy, keys))
 
     def send(self, topic: str, key: str, event: Event, event_id: str) -> None:
         """Drop an event."""
@@ -99,6 +103,13 @@ class DryGate(StepContext[GateState]):
         self.at_ms, self.state.at_ms = at_ms, max(self.state.at_ms, at_ms)
         if policy is not self.control.policy or settings not in (None, self.control.settings):
             self.control = _TriedControl(policy, self.control.keys, settings)
+
+    def forget_history(self, fact: str) -> None:
+        """Forget what earlier jobs have added to a computed fact."""
+        windows = self.state.windows
+        self.state.windows = {name: windows[name] for name in windows if not name.endswith(f"/{fact}")}
+        if fact in ENTRY_PREFIXES:
+            self._memory.delete_all(ENTRY_PREFIXES[fact])
 
     def read(self, content: Content) -> tuple[Reading, tuple[Effect, ...]]:
         """Return a job's reading, and its effects unencrypted for a report. Raises KeyErased and UnknownFiles."""

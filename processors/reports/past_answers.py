@@ -48,6 +48,34 @@ class _UsedScopes(msgspec.Struct):
     forget_at_ms: int
 
 
+class FactStarts:
+    """Notices when the real gate began to keep one agent's history for a fact, which it does only if a rule uses it.
+
+    Until then, a replay counts all jobs, to show what the rule would have done. After that it counts as the gate did.
+    """
+
+    def __init__(self) -> None:
+        self._digest = ""
+        self._recorded: set[str] = set()
+        """The facts that the decisions under the policy `_digest` have."""
+        self._replayed: set[str] = set()
+        self._only_replayed: set[str] = set()
+
+    def follow(self, gate: DryGate, decision: ev.Decision) -> None:
+        """Call this before a job is judged again."""
+        if decision.policy_digest != self._digest:
+            self._only_replayed |= self._replayed - self._recorded
+            self._digest, self._recorded, self._replayed = decision.policy_digest, set(), set()
+        self._recorded.update(fact.name for fact in decision.facts)
+        for name in self._only_replayed & self._recorded:
+            gate.forget_history(name)
+        self._only_replayed -= self._recorded
+
+    def add_replayed(self, facts: Iterable[ev.Fact]) -> None:
+        """Call this with the facts that the replay has computed for that job."""
+        self._replayed.update(fact.name for fact in facts)
+
+
 class _PairedKey(msgspec.Struct):
     """The log's retry key for one of the replay's, or the other way round."""
 

@@ -116,6 +116,7 @@ REQUIRED_TOPICS: Final = (
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is long before the period"
 SEALED: Final = "there is no key to decrypt the payload"
 ERASED: Final = "the key of the payload was erased"
+DENIED_BEFORE: Final = "a reviewer had denied an identical call, which no policy changes"
 UNKNOWN_FILES: Final = "the decision depends on the files that an unreadable job has written"
 UNREAD: Final = "the gate could not read the payload"
 _NOT_ENROLLED: Final = "the policy does not list the agent"
@@ -262,6 +263,7 @@ class LogReplay:
         self._keys, self._get_policy, self._on_job = keys, get_policy, on_job
         self._since_ms, self._override = since_ms, override
         self._gates: dict[str, DryGate] = {}
+        self._fact_starts: defaultdict[str, past_answers.FactStarts] = defaultdict(past_answers.FactStarts)
         self._jobs: dict[tuple[str, str], ReplayedJob] = {}
         self._without_intent: set[tuple[str, int]] = set()
         self._entries: defaultdict[str, dict[str, JudgedIntent]] = defaultdict(dict)
@@ -330,6 +332,8 @@ class LogReplay:
             self._judge_again(gate, job, event)
         else:
             past_answers.count_uses(gate, self._log.list_permit_events(event.cause))
+            if job is not None and event.submitted_hash is not None and event.reading is not None:
+                gate.judge(job.intent, job.entry, event.reading)  # an edit may have added to the agent's sums
         if job is None and (event.agent_id, event.submission_seq) not in self._without_intent:
             self._without_intent.add((event.agent_id, event.submission_seq))
             self._skip(event, INTENT_DELETED_REASON)
@@ -356,7 +360,9 @@ class LogReplay:
         # Each agent is replayed alone, so facts about the jobs of others are those of the real decision.
         supplied = [fact for fact in event.facts if fact.name in policy.get_cross_agent_facts(intent.topic)]
         level = self._get_level(policy, event)
+        self._fact_starts[gate.key].follow(gate, event)
         ruling = gate.judge(intent, job.entry, reading, level, supplied, as_enforced=event.observed is not None)
+        self._fact_starts[gate.key].add_replayed(ruling.computed.facts)
         if not was_denied_before:
             choice = gate.ask(intent, job.entry, ruling)
             if event.observed is None:  # as in the recorded decision, the constraints include those of permits
@@ -370,7 +376,9 @@ class LogReplay:
         subject = replace(ruling.computed.subject, effects=effects)
         past_job = PastJob.from_intent(intent, content.payload, content.session, subject, event.at_ms)
         self._on_job(event, past_job if is_listed else None)
-        if event.at_ms >= self._since_ms and not was_denied_before:
+        if event.at_ms >= self._since_ms and was_denied_before:
+            self.skipped[DENIED_BEFORE] += 1
+        elif event.at_ms >= self._since_ms:
             self._report(policy, job, event, ruling if is_listed else None)
 
     def _report(self, policy: CompiledPolicy, job: ReplayedJob, event: Decision, ruling: Ruling | None) -> None:

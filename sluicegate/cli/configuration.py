@@ -21,7 +21,7 @@ NAMES_MAX: Final = 20
 def load_settings(*, offline: bool = False) -> Settings:
     """Load the settings. Raises BadInput, naming the faulty setting or file.
 
-    A run folder of another format is refused too, unless the command is ``offline``: it works on policy files only.
+    A run folder of another format is refused too, unless the command is ``offline``: it does not use the run folder.
     """
     from sluicegate.streams.settings import Settings
 

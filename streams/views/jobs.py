@@ -22,6 +22,7 @@ import msgspec
 from msgspec.structs import replace
 
 from sluicegate.schemas.events import (
+    Asked,
     AttemptEnded,
     AttemptLost,
     AttemptRenewed,
@@ -68,6 +69,9 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
         started_by: The worker that started that attempt, if one did.
         is_reported_late: Whether output review has accepted a report after its deadline.
         result_outcome: The outcome according to the result, even if its output was not released.
+        asks: Who was asked by the last decision that asked anybody. A job can have several decisions.
+        asked_seq: The `seq` of the event that says so.
+        basis: The kinds of basis of all the job's grants, sorted.
     """
 
     submission_seq: int = 0
@@ -81,6 +85,9 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
     started_by: str | None = None
     is_reported_late: bool = False
     result_outcome: Literal["succeeded", "failed"] | None = None
+    asks: Asked = "nobody"
+    asked_seq: int = 0
+    basis: tuple[str, ...] = ()
 
     @property
     def state(self) -> JobState | None:
@@ -130,10 +137,20 @@ def apply(view: JobView, event: Event) -> JobView:
         view = replace(view, result_outcome="succeeded" if event.succeeded else "failed")
     if isinstance(event, (AttemptStarted, AttemptRenewed, AttemptReopened, AttemptEnded, Quarantined, Result)):
         return _apply_review(view, event) if event.seq > view.review_seq else view
-    state = _get_gate_state(event)
+    view, state = _apply_oversight(view, event), _get_gate_state(event)
     if state is None or event.seq <= view.gate_seq:
         return view
     return replace(view, gate_seq=event.seq, gate_state=state, attempt=getattr(event, "attempt", 0))
+
+
+def _apply_oversight(view: JobView, event: SubmissionEvent) -> JobView:
+    """Add who was asked, and why the job may run. The view `jobs` in ClickHouse has the same two values."""
+    if isinstance(event, (Decision, Repeated)) and event.asks not in (None, "nobody") and event.seq > view.asked_seq:
+        view = replace(view, asks=event.asks, asked_seq=event.seq)
+    if isinstance(event, (Granted, Repeated)):
+        kinds = event.basis if isinstance(event, Repeated) else [entry.kind for entry in event.basis]
+        view = replace(view, basis=tuple(sorted({*view.basis, *kinds})))
+    return view
 
 
 def get_outcome(event: Event) -> JobOutcome | None:

@@ -61,6 +61,7 @@ def test_an_older_run_folder_is_left_as_it_is(
     with pytest.raises(BadInput, match="is left as it is"):
         _ = Settings().servers
     assert cli("policy", "check").code == 0
+    assert reader not in cli("verify", "--log=copy", "--key=key").err  # another tenant's copy needs no run folder
     assert set(tmp_path.rglob("*")) == before
 
 

@@ -153,6 +153,8 @@ def test_a_job_with_several_grants_shows_the_first_that_may_have_run(web_ui: Web
     bases = {"lost": "policy", "lapsed": "person", "both": "person", "timeout": "timeout", "freed": "person"}
     assert search_jobs(ada, "", "basis") == bases
     assert sorted(search_jobs(ada, "", "approved_by")["both"]) == ["ken", "mia"]
+    lost = [search_jobs(ada, "", field)["lost"] for field in ("asks", "bases", "approved_by")]
+    assert lost == ["reviewers", ["policy", "reviewers"], ["ken"]]  # as in the auditors' view
     page = ada.get("/jobs/timeout").text
     assert "Approved by Ken" in page
     assert "No person approved" not in page

@@ -113,7 +113,7 @@ def verify(
     from sluicegate.streams.log.reading import check_not_renumbered
 
     _check_options(log, copy, checkpoint, key, key_store, clickhouse=bool(use_clickhouse))
-    settings = load_settings()
+    settings = load_settings(offline=log is not None and key is not None)
     trust = Trust(() if key is None else read_keys(key), _read_checkpoints(against or ()), key_store)
     store_report: RowReport | None = None
     kafka_gaps: list[str] = []

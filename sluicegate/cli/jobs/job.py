@@ -208,6 +208,8 @@ def status(
             out.say(f"title: {escape_line(title.line, 2_000)}")
         if decision.done:
             _print_decision(out, decision)
+        if (outcome := pending.result(0.0)).done and outcome.basis not in ((), ("policy",)):
+            out.say(f"granted on the basis of: {', '.join(outcome.basis)}")
         _report_state(out, handle.agent_id, pending, title)
 
 

@@ -58,7 +58,7 @@ E = TypeVar("E", bound=SubmissionEvent)
 
 
 class Judged(msgspec.Struct, frozen=True, kw_only=True):
-    """The policy's decision about a job.
+    """The policy's latest decision about a job.
 
     Attributes:
         job_id: The id of the job.
@@ -92,7 +92,7 @@ class Judged(msgspec.Struct, frozen=True, kw_only=True):
     mode: str = "enforce"
     code: str | None = None
     asks: Asked | None = None
-    """Who is asked: `nobody`, `user`, `model` or `reviewers`. None if the job was not judged."""
+    """Who was last asked about the job: `nobody`, `user`, `model` or `reviewers`. None if it was not judged."""
     again: bool = False
     """Whether this is the answer to an earlier submission of the job. `Agent.find` then has its rules and ids."""
     break_glass: str | None = None
@@ -115,6 +115,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         code: The same reason as a machine-readable code.
         review: What the review of the output decided.
         redactions: What that review removed.
+        basis: Why the job could run, such as `policy`, `permit`, `reviewers` or `timeout`; empty without a grant.
         done: Always true; it distinguishes this from a `Handle`.
 
     Example:
@@ -133,6 +134,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     code: str | None = None
     review: SafetyDecision | None = None
     redactions: tuple[RedactionDetail, ...] = ()
+    basis: tuple[str, ...] = ()
     done: Literal[True] = True
 
     @property
@@ -380,13 +382,13 @@ class JobFold:
                 request_id=decision.request_id,
                 policy_snapshot=decision.policy_snapshot,
                 mode=decision.mode,
-                asks=decision.asks,
+                asks=self.submission.view.asks,
                 break_glass=decision.break_glass,
                 permit_id=next(iter(decision.permit_ids), None),
                 again=self._repeated is not None,
             )
         if self._repeated is not None and self._repeated.decision is not None:
-            reason = "this job was submitted before; the first decision applies"
+            reason = "this job was submitted before; its earlier decision applies"
             return Judged(
                 job_id=job_id, decision=self._repeated.decision, asks=self._repeated.asks, reason=reason, again=True
             )
@@ -431,7 +433,9 @@ class JobFold:
         if submission.result is not None:
             return self._with_result(submission.result, submission.closed)
         if (closed := submission.closed) is not None:
-            return Outcome(job_id=job_id, outcome=closed.outcome, reason=closed.reason, by=closed.by)
+            return Outcome(
+                job_id=job_id, outcome=closed.outcome, reason=closed.reason, by=closed.by, basis=submission.view.basis
+            )
         judged = self.judged  # only a denial by policy ends a job without `Closed`
         return Outcome(job_id=job_id, outcome="denied", reason=None if judged is None else judged.reason, by="policy")
 
@@ -453,6 +457,7 @@ class JobFold:
             by=result.worker_id,
             review=result.output_safety_decision,
             redactions=tuple(result.redaction_details),
+            basis=self.submission.view.basis,
         )
 
     def _decrypt_output(self, result: Result) -> tuple[Any, str | None]:

@@ -268,5 +268,5 @@ PROJECTION: Final = Projection(
         VerdictAccepted: _on_verdict_accepted,
         Resolved: _on_resolved,
     },
-    version=5,
+    version=6,
 )

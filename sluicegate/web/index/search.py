@@ -18,8 +18,9 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.schemas.codec import from_builtins
+from sluicegate.schemas.codec import from_builtins, get_decoder
 from sluicegate.schemas.titles import Title
+from sluicegate.streams.views.jobs import JobView
 from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL, UNREADABLE
 from sluicegate.web.index.store import Index
 
@@ -57,6 +58,8 @@ class JobRow(msgspec.Struct, kw_only=True):
     user, or `prompted` while nothing shows that they said yes; `user_permit` if their earlier confirmation covered it;
     empty if it was never permitted. ``request_id`` is the request or permit behind that, and ``basis_ms`` the time of
     the grant. The basis is `model` if a model approved the job, which never counts as a person.
+
+    ``asks``, ``bases`` and ``approved_by`` equal `asks`, `basis` and `approvers` of the auditors' view `jobs`.
     """
 
     id: int
@@ -72,6 +75,8 @@ class JobRow(msgspec.Struct, kw_only=True):
     basis: str
     basis_ms: int | None = None
     request_id: str | None
+    asks: str = "nobody"
+    bases: tuple[str, ...] = ()
     approved_by: list[str]
     amount_usd: float | None
     amount_unreadable: bool
@@ -180,7 +185,7 @@ def load_jobs(index: Index, ids: Sequence[int]) -> list[JobRow]:
     """Load the jobs with these row ids, in this order, without titles. Raises Unavailable."""
     rows = index.rows(
         f"""SELECT jobs.*, (SELECT json_group_array(DISTINCT person)
-            FROM requests r JOIN verdicts USING (request_id) WHERE basis = 'person' AND {REQUEST_OF_JOB_SQL}
+            FROM requests r JOIN verdicts USING (request_id) WHERE {REQUEST_OF_JOB_SQL}
             AND +r.kind = 'intent' AND r.outcome = 'approved' AND verdict = 'approve') AS people
         FROM json_each(?) CROSS JOIN jobs ON jobs.id = value ORDER BY key""",
         (msgspec.json.encode(ids).decode(),),
@@ -191,4 +196,6 @@ def load_jobs(index: Index, ids: Sequence[int]) -> list[JobRow]:
 
 def _row_to_job(row: dict[str, Any]) -> JobRow:
     row.update(quarantined=bool(row["quarantined"]), amount_unreadable=row["amount_rank"] == UNREADABLE)
+    view = JobView() if row["view"] is None else get_decoder(JobView).decode(row["view"])
+    row.update(asks=view.asks, bases=view.basis)
     return from_builtins({**row, "approved_by": msgspec.json.decode(row["people"])}, JobRow)

@@ -165,7 +165,8 @@ def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
             yield TimelineEntry(body["at_ms"], _("Allowed to run"), "good")
         elif event_type == "AttemptEnded":
             heading = _("Attempt {number} ended without an output", number=body["attempt"])
-            yield TimelineEntry(at_ms, heading, "bad", quote=body["detail"])
+            # The decision that follows has the append time of this event, and must be listed after it.
+            yield TimelineEntry(at_ms - 1, heading, "bad", quote=body["detail"])
         elif event_type == "RequestEscalated":
             yield TimelineEntry(
                 body["at_ms"], _("Escalated to {queue}", queue=body["queue"]), "wait", quote=body["note"]

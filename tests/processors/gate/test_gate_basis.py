@@ -9,6 +9,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.processors.gate import grant
 from sluicegate.schemas import events as ev
 from tests.support.worlds.permit_world import PermitWorld
@@ -110,3 +111,22 @@ def test_the_answer_to_a_retry_says_who_was_asked() -> None:
     for _ in range(2):
         world.submit("j1", "job.deploy.prod")
     assert world.last("job.decisions", ev.Repeated).asks == "reviewers"
+
+
+@pytest.mark.parametrize("is_retry", [False, True])
+def test_an_agent_is_told_the_same_as_an_auditor(is_retry: bool) -> None:
+    """The last decision about `freed` has asked nobody. An agent that retries reads only the answer to its retry."""
+    world, found = build_several_grants(), []
+    for job_id in ("freed", "lost", "timeout"):
+        handle = Handle.of_job("deployer", job_id)
+        if is_retry:
+            world.submit(job_id, "job.pay.out")
+            retry = world.log.records("job.intents")[-1]
+            handle = handle.at(retry.partition, retry.offset)
+        job = JobFold(handle)
+        for event in reversed(world.events("job.decisions", ev.Repeated if is_retry else ev.Event)):
+            job.apply(event)
+        assert job.judged is not None
+        found.append((job.judged.asks, job.submission.view.basis))
+    bases = [("reviewers",), ("policy", "reviewers"), ("reviewers", "timeout")]
+    assert found == [("reviewers", basis) for basis in bases]

@@ -467,3 +467,36 @@ def test_a_redaction_mark_is_known_under_any_bundle() -> None:
     assert report.before is not None
     assert report.before.decisions == report.after.decisions
     assert report.after.decisions["DENY"] == 1
+
+
+@pytest.mark.parametrize("test", ["amount_usd_24h_above: 30", "first_time_action: true", "retry_count_above: 0"])
+def test_a_fact_has_no_history_from_before_a_published_rule_used_it(test: str) -> None:
+    """The report used to show changes for a policy that had not changed since the start of the period."""
+    rules = LARGE.replace("amount_usd_above: 100", test)
+    world = World(files(PASS))
+    refund(world, "j1", order="o1")
+    done(world, "j1", succeeded=False)
+    world.activate(files(rules))
+    since_ms = world.log.clock_ms
+    refund(world, "j2", order="o1")
+    report = impact_since(world, since_ms, rules)
+    assert (report.intents, report.before) == (1, report.after)
+
+
+@pytest.mark.parametrize("window", ["amount_usd_24h", "amount_usd_24h_over_tenant"])
+def test_an_amount_that_a_reviewer_raises_counts_in_the_sum(window: str) -> None:
+    """The gate used to keep the submitted amount, and then allowed a payment beyond the limit."""
+    rules = f"""
+rules:
+  - {{ id: large, match: {{ topics: ["*"], amount_usd_above: 100 }}, decision: require_approval, editable: [order] }}
+  - {{ id: total, match: {{ topics: ["*"], {window}_above: 500 }}, decision: require_approval }}
+  - {{ id: pass, match: {{ topics: ["*"] }}, decision: allow }}
+"""
+    world = World(files(rules))
+    refund(world, "j1", 150)
+    edits = world.keys.seal(b'{"order": {"id": "j1", "total_usd": 490}}', bytes(16), "", "edit")
+    world.decide("j1", "approve", edited=["order"], edits=edits)
+    for job in ("j2", "j3"):
+        refund(world, job, 10)
+    assert [len(world.grants(job)) for job in ("j1", "j2", "j3")] == [1, 1, 0]
+    assert (impact(world, rules).after.held, world.verify().faults) == (2, [])

@@ -11,7 +11,13 @@ from sluicegate.admin.recorded_runs import RecordedCall, RecordedRun
 from sluicegate.admin.trace_impact import TraceJudge
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy.impact_text import print_impact
-from sluicegate.processors.reports.replay import ERASED, REQUIRED_TOPICS, UNKNOWN_FILES, compute_log_impact
+from sluicegate.processors.reports.replay import (
+    DENIED_BEFORE,
+    ERASED,
+    REQUIRED_TOPICS,
+    UNKNOWN_FILES,
+    compute_log_impact,
+)
 from sluicegate.schemas import events as ev
 from tests.support.effort import scale_tries
 from tests.support.worlds.permit_world import AGENT, WORKSPACE, PermitWorld, draft_coding_files, make_permit_world
@@ -97,6 +103,15 @@ def test_a_denial_lasts_as_long_as_the_tenants_settings_say() -> None:
     world.remember()
     assert world.shell("mailctl list", call_hash=call_hash).asks == "nobody"
     assert count_questions(world) == (2, 2)
+
+
+def test_the_repeat_of_a_denied_call_is_not_left_out_silently() -> None:
+    """The report's numbers must add up to the number of jobs."""
+    world = PermitWorld(draft_coding_files())
+    for _ in range(2):
+        world.shell("shopctl list", call_hash="a" * 32, correlation_id="chat")
+        world.decide("j1", "deny")
+    assert compute_log_impact(world.records(), CODEC, world.policy).skipped == {DENIED_BEFORE: 1}
 
 
 def test_no_share_is_printed_if_every_job_is_skipped(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
