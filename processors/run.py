@@ -302,7 +302,10 @@ def _announce_faust(service: RunningService, running: Any) -> None:
 
 def start_step(service: RunningService) -> None:
     """Run the gate, outputs, the desk or workflows."""
+    from sluicegate.processors.isolation.deaths import Deaths
+    from sluicegate.processors.isolation.step import READER_BYTES_MAX, IsolatedStep
     from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
+    from sluicegate.streams.process.readers import Readers
 
     name, settings = service.name, service.settings
     control = start_control(service)
@@ -319,7 +322,11 @@ def start_step(service: RunningService) -> None:
         compresses=not settings.embedded,
         session_timeout_ms=choose_session_timeout_ms(build_kafka_config(settings, name)),
     )
-    step = processor.bind(control.codec, settings.tenant, settings.partitions)
+    step = IsolatedStep(
+        processor.bind(control.codec, settings.tenant, settings.partitions),
+        service.stack.enter_context(closing(Readers(READER_BYTES_MAX))),
+        Deaths(settings.run_dir / "run" / f"{name}.{service.instance}.deaths"),
+    )
     engine: QuixEngine[Control] = QuixEngine(config, step, control, control.writable_topics.forget)
 
     def status() -> EngineStatus:
@@ -332,7 +339,7 @@ def start_step(service: RunningService) -> None:
         from sluicegate.processors.lost_jobs import write_job_list
 
         write_job_list(settings, service.instance, state.loss, state.settings.idempotency_window_sec)
-    WATCHDOG.watch(lambda: engine.iteration_sec)
+    WATCHDOG.watch(lambda: step.timer.measure_sec(otherwise=engine.iteration_sec))
     service.announce(status)
     service.listen_for_stop(engine.stop)
     engine.run()

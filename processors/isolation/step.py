@@ -182,7 +182,7 @@ class IsolatedStep:
 
     def _read_inline(self, key: bytes, inline: Callable[[], T], *, is_last_chance: bool) -> T:
         """Read within the key's budget. Raises OverBudget."""
-        now = time.monotonic()
+        now, began_cpu_sec = time.monotonic(), time.thread_time()
         paid_at = max(now, self._debts.get(key, 0.0))
         has_had_share = paid_at - now > BURST_SEC_MAX / BUSY_SHARE_MAX and not is_last_chance
         units = SMALL_UNITS if has_had_share else SHARED_UNITS
@@ -192,7 +192,7 @@ class IsolatedStep:
             finally:
                 if units - max(0, budget.units_left) > SMALL_UNITS:
                     self._debts = {other: at for other, at in self._debts.items() if at > now}
-                    self._debts[key] = paid_at + (time.monotonic() - now) / BUSY_SHARE_MAX
+                    self._debts[key] = paid_at + (time.thread_time() - began_cpu_sec) / BUSY_SHARE_MAX
 
     def _ask_reader(self, key: bytes, wait: _Wait, task: PolicyTask[T]) -> T:
         """Return a reader's result for a task, or start it. Raises _Postponed, and as `Answer.value`."""

@@ -375,7 +375,8 @@ class _JournalReplay:
         if not self._step.processor.reads_outside:
             return self._result.checkpoint.answered.get((record.topic, record.partition), -1)
         before = self._before.keys.get(record.key) or KeyCheckpoint()
-        return self._answered_by_key.get(record.key, before.answered).get(record.topic, -1)
+        answered: dict[str, int] = self._answered_by_key.get(record.key, before.answered)
+        return answered.get(record.topic, -1)
 
     @cached_property
     def _newest_ms(self) -> int:

@@ -101,6 +101,10 @@ class InputPositions:
             self._get_state(partition).set_bytes(POSITIONS_KEY, STATE_FORMAT + msgspec.json.encode(offsets), b"")
         return changed
 
+    def get_committed(self, topic: str, partition: int) -> TopicPartition:
+        """Return the position of an input as of the last commit, as a consumer offset."""
+        return TopicPartition(topic, partition, self._processed_to[partition][topic], COMMITTED_BY_STEP)
+
     def confirm(self, stored: Mapping[int, dict[str, int]]) -> None:
         """Take note that the transaction with these positions is committed."""
         self._processed_to.update(stored)

@@ -30,6 +30,9 @@ recognises them is therefore not written.
 
 *Backlogs.* The partitions take turns; see `row_queue.py`.
 
+*Postponed records.* A `PostponingStep` can keep a record in its state. The engine asks it for the answer in every
+iteration, until the partition has no such records left.
+
 *Merging by time.* ``concat`` makes Quix merge its inputs by timestamp. Then a writer that hangs in an open transaction
 on one input stops all inputs. The journal records the order of inputs, so merging is switched off. The switch is a
 private part of Quix; a conformance test checks the effect.
@@ -68,7 +71,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from hashlib import sha256
 from typing import Any, Final, Generic, TypeVar
 
@@ -90,8 +94,11 @@ from sluicegate.schemas.errors import (
 from sluicegate.streams.contract.engine import (
     ControlSource,
     EngineStatus,
+    OutputRecord,
+    PostponingStep,
     Record,
     Step,
+    Stores,
     check_output_size,
     check_state,
     check_writer,
@@ -112,6 +119,8 @@ C = TypeVar("C")
 log = logging.getLogger(__name__)
 
 STATUS_INTERVAL_SEC: Final = 1.0
+RESUME_TURN_SEC: Final = 0.02
+RESUME_SHARE: Final = 0.5
 STALL_SEC_MAX: Final = 5.0
 KEY_BYTES_MAX: Final = 1_024
 
@@ -127,13 +136,13 @@ class QuixEngine(Generic[C]):
     def __init__(
         self,
         config: EngineConfig,
-        step: Step[C],
+        step: Step[C] | PostponingStep[C],
         control: ControlSource[C],
         on_abort: Callable[[set[str]], bool] = lambda _topics: False,
     ) -> None:
         self._on_abort = on_abort
         self._config = config
-        self._step = step
+        self._step: PostponingStep[C] = step if isinstance(step, PostponingStep) else _ImmediateStep(step)
         self._control = control
         self._kafka_names = _OutputTopicNames(config)
         self._logical_names = {to_kafka_name(config.tenant, name): name for name in config.application.inputs}
@@ -143,7 +152,7 @@ class QuixEngine(Generic[C]):
         self._fatal_error: Exception | None = None
         self._processed_count = 0
         self._status = EngineStatus()
-        self._status_due = 0.0
+        self._status_due = self._resume_at = 0.0
 
     @property
     def status(self) -> EngineStatus:
@@ -220,15 +229,36 @@ class QuixEngine(Generic[C]):
     def _process(self, record: Record) -> None:
         """Run the step for one record; everything it does belongs to the open transaction."""
         control = self._control.current()
-        app, frame = self._app, self._frame
+        app = self._app
         assert app is not None
-        assert frame is not None
-        state = frame.processing_context.checkpoint.get_store_transaction(frame.stream_id, record.partition)
-        outputs = self._step(_QuixStore(state, record.key), record, control)
+        outputs = self._step.process(partial(_QuixStore, app.get_state(record.partition)), record, control)
+        if outputs is None:
+            app.note_postponed(record.partition)
+        else:
+            self._produce(app, outputs)
+
+    def _produce(self, app: StepApplication, outputs: Sequence[OutputRecord]) -> None:
         for output in outputs:
             check_output_size(output)
         app.produce([(self._kafka_names[output.topic], output) for output in outputs])
         self._processed_count += 1
+
+    def _resume_postponed(self, app: StepApplication) -> None:
+        """Answer the postponed records that are ready, for at most half of the time while other records wait."""
+        began = time.monotonic()
+        if began < self._resume_at and not app.is_drained:
+            return
+        for partition in list(app.postponing):
+            stores, turn_ends = partial(_QuixStore, app.get_state(partition)), time.monotonic() + RESUME_TURN_SEC
+            while (resumed := self._step.resume(stores, partition, self._control)) is not None:
+                app.note_resumed(to_kafka_name(self._config.tenant, resumed[0].topic), partition)
+                self._produce(app, resumed[1])
+                if time.monotonic() > turn_ends:
+                    break
+            app.mark_progress()
+            if not self._step.has_waiting(stores):
+                app.postponing.remove(partition)
+        self._resume_at = began + (time.monotonic() - began) / RESUME_SHARE
 
     def _tick(self) -> None:
         """Commit if due and refresh the status. Runs in every iteration of Quix's loop, so it must be cheap."""
@@ -237,6 +267,8 @@ class QuixEngine(Generic[C]):
         assert app is not None
         assert self._frame is not None
         app.mark_progress()
+        if app.postponing:
+            self._resume_postponed(app)
         app.commit_if_due(self._frame.processing_context)
         if now < self._status_due:
             return
@@ -246,6 +278,8 @@ class QuixEngine(Generic[C]):
         if not app.is_recovered:
             self._status_due = 0.0
             return
+        if app.partitions:  # during a rebalance there are none, and most of them come back
+            self._step.keep_only(app.partitions)
         self._status = EngineStatus(
             ready=app.failing_sec <= STALL_SEC_MAX,
             processed_count=self._processed_count,
@@ -266,6 +300,25 @@ class QuixEngine(Generic[C]):
         self._fatal_error = LoginRefused(describe_refused_login(self._config.connection))
         if self._app is not None:
             self._app.stop(fail=True)
+
+
+class _ImmediateStep(Generic[C]):
+    """A `PostponingStep` that never postpones."""
+
+    def __init__(self, step: Step[C]) -> None:
+        self._step = step
+
+    def process(self, stores: Stores, record: Record, control: C) -> Sequence[OutputRecord]:
+        return self._step(stores(record.key), record, control)
+
+    def has_waiting(self, stores: Stores) -> bool:
+        return False
+
+    def resume(self, stores: Stores, partition: int, source: ControlSource[C]) -> None:
+        return None
+
+    def keep_only(self, partitions: set[int]) -> None:
+        return None
 
 
 class _OutputTopicNames(dict[str, str]):

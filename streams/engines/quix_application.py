@@ -79,6 +79,8 @@ log = logging.getLogger(__name__)
 
 IDLE_SEC: Final = 0.5
 """How long an engine without open work waits for a record before it checks for a stop request."""
+POSTPONED_SEC: Final = 0.02
+"""How long it waits instead while a step has postponed records."""
 LINGER_SEC_PER_RECORD: Final = 0.015
 """How long the next transaction stays open for each urgent input of the previous transaction, except for the first.
 
@@ -161,6 +163,9 @@ class _Producer(QuixProducer):
         """When the open transaction must be committed, by `time.monotonic`."""
         self._changes: list[dict[str, Any]] = []
         self._positions: list[TopicPartition] = []
+        self.unchanged_positions: list[TopicPartition] = []
+        """What a transaction commits if it has read no input. Without any offset, Kafka would accept it from a process
+        that has lost its partitions."""
         self.too_small_topics: set[str] = set()
         """The topics of pools that have refused records of the last transaction for their size."""
         self._unbatched_until: dict[str, float] = {}
@@ -182,7 +187,7 @@ class _Producer(QuixProducer):
 
     def abort_transaction(self, timeout: float | None = None) -> None:
         self.outputs, self._changes, self._positions = [], [], []
-        self.urgent_count, self.due_at = 0, math.inf
+        self.urgent_count, self.due_at, self.unchanged_positions = 0, math.inf, []
 
     def produce(self, **change: Any) -> None:  # type: ignore[override]  # Quix names every argument
         """Buffer a changelog record."""
@@ -208,7 +213,7 @@ class _Producer(QuixProducer):
     def _write(self, producer: Producer) -> None:
         self._write_records(producer)
         # This fails if a record was not delivered, or if the partitions belong to another member by now.
-        self.transactor.add_offsets(self._positions, self._app.group_metadata)
+        self.transactor.add_offsets(self._positions or self.unchanged_positions, self._app.group_metadata)
 
     def _write_records(self, producer: Producer) -> None:
         for change in self._changes:
@@ -304,6 +309,9 @@ class StepApplication(QuixApplication):
         self.commit_count = self.committed_at_ms = 0
         self.asked_to_stop = False
         self._assigned_once = False
+        self.partitions: set[int] = set()
+        self.postponing: set[int] = set()
+        """Those of the assigned ``partitions`` whose state may have postponed records."""
         self._iteration_began_at = 0.0
         self._expiring_topics = {
             to_kafka_name(config.tenant, name)
@@ -342,11 +350,11 @@ class StepApplication(QuixApplication):
         self._consumer.get_watermark_offsets = self._fetch_watermarks  # type: ignore[method-assign]  # see there
         self._commit_sec = config.interval_ms / 1000
         self._linger_until = 0.0
-        self._drained = False
+        self.is_drained = False
         self._open_rows: list[Any] = []
         """The inputs of the open transaction. They are kept so that they can be processed again if it fails."""
         self._row_queue = RowQueue(self._consumer)
-        self._input_positions = InputPositions(self._consumer, self._get_state)
+        self._input_positions = InputPositions(self._consumer, self.get_state)
         self._unrestored: list[TopicPartition] = []
         """The committed offsets of the assigned inputs, until their positions have been read from the state."""
         self._offset_ranges: dict[tuple[str, int], tuple[int, int]] = {}
@@ -386,7 +394,7 @@ class StepApplication(QuixApplication):
         """Return the next record to process, or None. Wait for a record only as long as no commit is due."""
         producer = self._step_producer
         wait_until = self._linger_until if producer.urgent_count else producer.due_at
-        wait_sec = min(max(wait_until - time.monotonic(), 0.0), IDLE_SEC)
+        wait_sec = min(max(wait_until - time.monotonic(), 0.0), POSTPONED_SEC if self.postponing else IDLE_SEC)
         queue = self._row_queue
         # Only a poll notices a rebalance, so each transaction begins with one, even if the queue is full.
         if not self._open_rows or (queue.is_turn_over and not queue.is_full):
@@ -394,10 +402,10 @@ class StepApplication(QuixApplication):
         while queue:
             row = queue.pop()
             if not self._late_timers.defer(row):
-                self._drained = False
+                self.is_drained = False
                 self._open_rows.append(row)
                 return row
-        self._drained = True
+        self.is_drained = True
         return None
 
     def _read_ahead(self, wait_sec: float) -> None:
@@ -412,7 +420,7 @@ class StepApplication(QuixApplication):
             if self._row_queue.is_full:
                 return
 
-    def _get_state(self, partition: int) -> Any:
+    def get_state(self, partition: int) -> Any:
         """Return a partition's state in the open transaction."""
         return self._processing_context.checkpoint.get_store_transaction(self._store.stream_id or "", partition)
 
@@ -429,7 +437,8 @@ class StepApplication(QuixApplication):
                 log.warning("%s/%d continues at offset %d instead of its group's", tp.topic, tp.partition, position)
                 self._processing_context.store_offset(tp.topic, tp.partition, position - 1)
                 corrected.add(tp.partition)
-        self._unrestored = []
+        self.partitions = {tp.partition for tp in self._unrestored}
+        self._unrestored, self.postponing = [], set(self.partitions)
         self._input_positions.store((), corrected)
 
     def _process_message(self, dataframe_composed: Any) -> None:
@@ -460,6 +469,7 @@ class StepApplication(QuixApplication):
                 raise
             log.warning("%d records are processed again: %s", len(self._open_rows), error)
             self._row_queue.put_back(self._open_rows)
+            self.postponing = set(self.partitions)
             context.init_checkpoint()  # type: ignore[no-untyped-call]
             time.sleep(RETRY_SEC)
         self._open_rows = []
@@ -495,7 +505,7 @@ class StepApplication(QuixApplication):
         are waiting, or that the transaction's time is up.
         """
         producer = self._step_producer
-        is_awaited = producer.urgent_count and self._drained
+        is_awaited = producer.urgent_count and self.is_drained
         is_full = not producer.urgent_count and len(self._open_rows) >= DEFERRED_RECORDS_MAX
         if is_awaited or is_full or time.monotonic() >= producer.due_at:
             linger_sec = compute_linger_sec(producer.urgent_count, self._commit_sec)
@@ -514,6 +524,16 @@ class StepApplication(QuixApplication):
         producer.outputs += outputs
         producer.urgent_count += is_urgent
         producer.due_at = min(producer.due_at, time.monotonic() + (self._commit_sec if is_urgent else DEFER_SEC_MAX))
+
+    def note_postponed(self, partition: int) -> None:
+        """Note that the step has put a record into its state. Such records are large, so the commit follows soon."""
+        self.postponing.add(partition)
+        self._step_producer.due_at = min(self._step_producer.due_at, time.monotonic() + self._commit_sec)
+
+    def note_resumed(self, topic: str, partition: int) -> None:
+        """Note that the open transaction answers a postponed record of this input."""
+        self.note_postponed(partition)
+        self._step_producer.unchanged_positions = [self._input_positions.get_committed(topic, partition)]
 
     @property
     def is_recovered(self) -> bool:
@@ -578,7 +598,7 @@ class StepApplication(QuixApplication):
         """Forget all that is not committed. A rebalance takes all partitions; their next owner reads it again."""
         self._processing_context.init_checkpoint()  # type: ignore[no-untyped-call]
         self._open_rows, self._failing_since = [], 0.0
-        self._unrestored = []
+        self._unrestored, self.partitions, self.postponing = [], set(), set()
         self._row_queue.clear()
         self.held_partitions.reset()
         self._late_timers.reset()

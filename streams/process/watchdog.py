@@ -125,7 +125,7 @@ class Watchdog:
             if not self._loops:
                 continue
             # A parser's C code can keep this thread from running. The kernel then ends the process with SIGPROF.
-            signal.setitimer(signal.ITIMER_PROF, ITERATION_SEC_MAX)
+            signal.setitimer(signal.ITIMER_PROF, ITERATION_SEC_MAX + 1)
             stalled_sec = min(stalled_sec + POLL_SEC, max(iteration_sec() for iteration_sec in self._loops))
             if stalled_sec > ITERATION_SEC_MAX:
                 _exit_hung(f"this process hangs: it has made no progress for {ITERATION_SEC_MAX:g} s")

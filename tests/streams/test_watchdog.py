@@ -7,9 +7,11 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from types import SimpleNamespace
 
 import pytest
 
+from sluicegate.streams.process import watchdog
 from sluicegate.streams.process.watchdog import EXIT_HUNG
 from tests.support.watchdog_programs import BEGIN, HANDLED, READY
 
@@ -52,6 +54,44 @@ def test_a_process_stuck_in_one_iteration_is_ended() -> None:
         _, stderr = process.communicate(timeout=30)
     assert process.returncode == EXIT_HUNG
     assert "it has made no progress for 0.2 s" in stderr
+
+
+WORKING = "timer = watchdog.WorkTimer()\ndog.watch(lambda: timer.measure_sec(0))\ntimer.__enter__()\n"
+AFTER_A_ROUND = "dog.watch(lambda: asked.set() or 0)\nasked.wait()\n"
+
+
+@pytest.mark.parametrize(
+    ("work", "code"),
+    [
+        ("while True: pass", EXIT_HUNG),
+        (WAITS_IN_A_CALL, EXIT_HUNG),
+        ("import re; re.match('(a*)*b', 'a' * 99)", -signal.SIGPROF),
+    ],
+    ids=["it computes", "it is blocked", "it keeps all other threads from running"],
+)
+def test_work_that_never_ends_is_ended(work: str, code: int) -> None:
+    """A regular expression holds the interpreter's lock, so only the kernel can end it."""
+    with program(READY + AFTER_A_ROUND + WORKING + work) as process:
+        assert process.wait(60) == code
+
+
+def test_work_on_a_slow_machine_is_measured_by_its_cpu_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The work gets a fiftieth of a core."""
+    wall_sec = 0.0
+    clocks = {"monotonic": lambda: wall_sec, "clock_gettime": lambda _: wall_sec / 50}
+    monkeypatch.setattr(watchdog, "time", SimpleNamespace(**clocks, CLOCK_PROCESS_CPUTIME_ID=2))
+    timer = watchdog.WorkTimer()
+    with timer:
+        while (wall_sec := wall_sec + 1) < 200:
+            assert timer.measure_sec(otherwise=wall_sec) < watchdog.ITERATION_SEC_MAX
+
+
+def test_a_suspension_is_no_hang() -> None:
+    """After the process wakes, its iteration seems to have lasted an hour, and then it goes on."""
+    with program(
+        READY + "seen = [0, 0, 3600]\ndog.watch(lambda: seen.pop() if seen else asked.set() or 0)\nasked.wait()"
+    ) as process:
+        assert process.wait(60) == 0
 
 
 IN_A_LOOP = """

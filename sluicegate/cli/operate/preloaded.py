@@ -16,6 +16,7 @@ PRELOADED_MODULES: Final = (
     "processors.oversight.process",
     "processors.desk.step",
     "processors.gate.step",
+    "processors.isolation.step",
     "processors.keys.process",
     "processors.outputs.step",
     "processors.run",

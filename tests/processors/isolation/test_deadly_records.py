@@ -101,7 +101,7 @@ def test_an_agent_is_paused_if_it_might_have_been_demoted(world: IsolatedWorld, 
         world.signed(OPERATOR, "agent.incidents", NOISY, INCIDENT)
         world.run()
     world.submit("next", "job.read")
-    assert (world.grants("next"), world.list_outcomes().keys()) == ([], {"read", "pay"})
+    assert (world.grants("next"), set(world.list_outcomes())) == ([], {"read", "pay"})
     assert world.list_outcomes()["read"] == "succeeded"
     assert world.last("dead.letters", ev.DeadLetter).paused_at_offset == world.state().offset
     world.command("resume", f"agent:{NOISY}")

@@ -10,7 +10,17 @@ import pytest
 import yaml
 
 from sluicegate.processors.gate import step as gate
-from sluicegate.schemas.events import ApprovalRequest, Intent, Refused, RunCommand, RunEnded, RunStarted, StepChanged
+from sluicegate.processors.workflows.step import HANDLERS
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Intent,
+    Refused,
+    Result,
+    RunCommand,
+    RunEnded,
+    RunStarted,
+    StepChanged,
+)
 from sluicegate.schemas.sealing import AES_256_GCM
 from tests.support.worlds.workflow_world import SUPPORT, WorkflowWorld, erasing_flow
 from tests.support.worlds.world import OPERATOR, agent_key, policy_files
@@ -266,6 +276,18 @@ def test_an_error_in_the_gate_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> 
     ended = flow.ended("r1")
     assert ended is not None
     assert (ended.outcome, "step_failed" in (ended.reason or "")) == ("failed", True)
+
+
+@pytest.mark.parametrize("kind", [("workflow.triggers", RunCommand), ("workflow.replies", Result)])
+def test_a_run_is_cancelled_if_its_input_cannot_be_processed(monkeypatch: pytest.MonkeyPatch, kind: Any) -> None:
+    """The run used to go on without its pause, or to wait forever for its result."""
+    flow = WorkflowWorld()
+    flow.begin("r1")
+    monkeypatch.setitem(HANDLERS, kind, lambda *_: 1 / 0)
+    flow.send_run_command("r1", "pause")
+    flow.work("r1", "analyze", {"amount": 14, "prior_refunds": 0})
+    ended = flow.ended("r1")
+    assert (ended and ended.outcome, flow.grants("r1/process/1")) == ("cancelled", [])
 
 
 def test_a_workflow_says_which_agents_may_begin_it() -> None:

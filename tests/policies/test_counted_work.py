@@ -1,0 +1,54 @@
+"""Small inputs that are expensive to read exceed the budget, and ordinary ones do not."""
+
+from __future__ import annotations
+
+import base64
+import json
+import random
+from itertools import islice
+
+import pytest
+
+from sluicegate.policies.calls import shell_syntax
+from sluicegate.policies.parsing.work import Budget, OverBudget
+from tests.support.effort import scale_tries
+from tests.support.generators.costly_inputs import FILES, generate_inputs, measure_step_sec
+from tests.support.project_sources import ROOT
+from tests.support.worlds.world import World
+
+NOISE = random.Random(1)
+EXPENSIVE = {
+    "a binary diff": "\n".join(base64.b85encode(NOISE.randbytes(52)).decode() for _ in range(450)),
+    "wrapped keys in several encodings": ("sk-a\n" * 40 + "%252541 \u200b\n") * 60,
+    "matches that are long and rejected": "-----BEGIN PRIVATE KEY-----[" * 1_000,
+}
+
+
+def review(text: str) -> str:
+    return World(FILES).policy.review_output(json.dumps({"text": text}).encode(), "job.output", "default").decision
+
+
+@pytest.mark.parametrize("name", EXPENSIVE)
+def test_an_expensive_output_exceeds_the_budget(name: str) -> None:
+    """None has more than 30 kB. Review must not turn the interruption into a quarantine."""
+    with pytest.raises(OverBudget), Budget():
+        review(EXPENSIVE[name])
+
+
+def test_ordinary_text_of_that_size_fits() -> None:
+    """Otherwise every file that an agent reads would wait for a reader."""
+    with Budget():
+        assert review((ROOT / "LICENSE").read_text() * 3) == "ALLOW"
+
+
+def test_a_command_that_the_parser_could_not_finish_is_unreadable(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The part that it has seen is valid, but the rest could do anything."""
+    monkeypatch.setattr(shell_syntax, "PASSES_MAX", 0)
+    with pytest.raises(shell_syntax.Unreadable):
+        shell_syntax._parse_tree(b"ls; rm -r src")
+
+
+def test_no_fuzzed_input_makes_a_step_fail() -> None:
+    """`make bench BENCH=cost` measures the time of the same inputs."""
+    for costly in islice(generate_inputs(0), scale_tries(90)):
+        measure_step_sec(costly)
