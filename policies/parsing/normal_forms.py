@@ -27,6 +27,7 @@ import re
 import unicodedata
 from typing import Final, NamedTuple
 
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.payload import SUMMARY
 
 VALUE_CHARS_MAX: Final = 8_192
@@ -151,6 +152,7 @@ def normalize_host(text: str) -> str | None:
 
     Other letters are converted to punycode, so a host with look-alike letters never equals the host that it imitates.
     """
+    spend(20 if text.isascii() else 50 * len(text))  # IDNA is slow
     if text.startswith("["):
         try:
             address = ipaddress.IPv6Address(text[1:].removesuffix("]"))

@@ -14,15 +14,16 @@ from typing import Any
 
 import msgspec
 import pytest
-from confluent_kafka import Consumer, Message, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 from confluent_kafka.admin import AdminClient
 from quixstreams.state.metadata import CHANGELOG_CF_MESSAGE_HEADER
 from quixstreams.state.recovery import RecoveryPartition
 from rocksdict import Options, Rdict
 
+from sluicegate.processors.isolation.backlog import Backlog
 from sluicegate.schemas.errors import DamagedState, IndeterminateCommit, LoginRefused
 from sluicegate.streams.contract.changelog import build_changelog_name
-from sluicegate.streams.contract.engine import OutputRecord, Record, Store
+from sluicegate.streams.contract.engine import OutputRecord, Record, Store, Stores
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import APPLICATIONS, to_kafka_name
 from sluicegate.streams.engines import quix_application, row_queue
@@ -30,6 +31,7 @@ from sluicegate.streams.engines.positions import COMMITTED_BY_STEP, POSITIONS_KE
 from sluicegate.streams.engines.quix import QuixEngine
 from sluicegate.streams.engines.standby import Standby
 from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
+from sluicegate.streams.kafka.transact import Transactor
 from tests.support.crashes.damage import FILE_DAMAGES
 from tests.support.engines.engine_poison import produce_poison
 from tests.support.engines.engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
@@ -432,6 +434,53 @@ def test_what_nobody_waits_for_joins_the_next_commit(
         world.produce(DESK.inputs[0], b"key", b"later")
         assert_exactly_once(world.outputs(EVENTS, 3), 3)
         until(lambda: engine.status.commit_count == 2)
+
+
+class Postponing:
+    """Postpones every record, and answers none unless ``is_ready``."""
+
+    def __init__(self, *, is_ready: bool) -> None:
+        self._is_ready = is_ready
+
+    def process(self, stores: Stores, record: Record, control: object) -> None:
+        Backlog(stores(b"")).append(record)
+
+    def has_waiting(self, stores: Stores) -> bool:
+        return bool(Backlog(stores(b"")))
+
+    def resume(self, stores: Stores, partition: int, source: object) -> tuple[Record, Sequence[OutputRecord]] | None:
+        if not self._is_ready or not (backlog := Backlog(stores(b""))):
+            return None
+        backlog.pop(record := backlog.peek()[0], 0.0)
+        return record, counting_step(stores(record.key), record, None)
+
+    def keep_only(self, partitions: set[int]) -> None:
+        pass
+
+
+def test_a_postponed_record_is_answered_once(kafka_tenant: KafkaTenant, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The state files are lost, and the first answer's transaction fails.
+
+    Each transaction has an offset, because only then does Kafka refuse it from a process that has lost the partition.
+    """
+    add_offsets, offsets = Transactor.add_offsets, []
+
+    def fail_once(transactor: Transactor, positions: Any, group: Any) -> None:
+        offsets.append([position.offset for position in positions])
+        if len(offsets) == 1:
+            raise KafkaException(KafkaError(KafkaError.ILLEGAL_GENERATION, txn_requires_abort=True))
+        add_offsets(transactor, positions, group)
+
+    with closing(KafkaWorld(kafka_tenant)) as world:
+        world.produce(DESK.inputs[0], b"key", b"later")
+        world.start(Postponing(is_ready=False))
+        until(lambda: world._engines["0"].status.commit_count)
+        world.stop()
+        world.forget()
+        monkeypatch.setattr(Transactor, "add_offsets", fail_once)
+        world.start(Postponing(is_ready=True))
+        assert_exactly_once(world.outputs(EVENTS, 1), 1)
+    assert offsets[:2] == [[1], [1]]
 
 
 def test_a_position_counts_markers_and_never_passes_the_end(kafka_tenant: KafkaTenant) -> None:

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 import msgspec
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from sluicegate.streams.contract.engine import ControlSource, Headers, OutputRecord, Record, Step, Store
+from sluicegate.streams.contract.engine import ControlSource, Headers, OutputRecord, PostponingStep, Record, Step, Store
 from sluicegate.streams.contract.topics import APPLICATIONS, Application, to_kafka_name
 from sluicegate.streams.engines.quix import EngineConfig, QuixEngine
 from sluicegate.streams.kafka.messages import to_record
@@ -229,7 +229,11 @@ class KafkaWorld:
         return lambda commit: producer.commit_transaction() if commit else producer.abort_transaction()
 
     def start(
-        self, step: Step[Any] = counting_step, *, instance: str = "0", control: ControlSource[Any] | None = None
+        self,
+        step: Step[Any] | PostponingStep[Any] = counting_step,
+        *,
+        instance: str = "0",
+        control: ControlSource[Any] | None = None,
     ) -> None:
         engine = self._engines[instance] = QuixEngine(self.site.config(instance=instance), step, control or NoControl())
 
