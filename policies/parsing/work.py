@@ -10,7 +10,7 @@ A *unit* of work is about one microsecond on a slow machine. Parsers and detecto
 not proportional to the size of their input. Without a budget, `spend` does nothing. A budget never changes a result:
 the reading either finishes or is abandoned.
 
-`verify` must count the same units as the step did, so never call `spend` below a cache that outlives one reading.
+`verify` must count the same units as the step did, so use `uncounted` to fill a cache that outlives one reading.
 `make bench BENCH=cost` searches for inputs whose work is not counted.
 """
 
@@ -41,6 +41,11 @@ class Budget:
 
     def __exit__(self, *_: object) -> None:
         _CURRENT.reset(self._token)
+
+
+def uncounted() -> Budget:
+    """Return a context for work that depends on the policy alone, and is done only once."""
+    return Budget(2**62)
 
 
 def spend(units: int) -> None:

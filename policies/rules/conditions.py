@@ -31,6 +31,7 @@ from typing import Any, Final, NamedTuple
 from sluicegate.files.faults import suggest
 from sluicegate.policies.parsing import normal_forms as forms
 from sluicegate.policies.parsing.fields import TextKind
+from sluicegate.policies.parsing.work import spend, uncounted
 from sluicegate.policies.rules.schema_keywords import compile_regex
 
 AGENT_FACTS: Final = ("agent", "agent_class", "agent_owner")
@@ -283,6 +284,7 @@ class CompiledCondition:
         if not entries:
             return condition.quantifier == "every" if value.is_optional else None
         tests = self._get_tests(value.kind, value.home)
+        spend(10 * len(entries) * len(tests))
         outcomes = [None if entry is None else _run_tests(tests, entry) for entry in entries]
         if condition.quantifier == "any":
             return _negate(_all([*map(_negate, outcomes)]))
@@ -297,7 +299,8 @@ class CompiledCondition:
         tests = []
         for operator, values in self.condition.comparisons:
             comparison, is_negated = OPERATORS[operator]
-            tests.append((_compile_test(comparison, kind, _resolve(values, self._lists), home), is_negated))
+            with uncounted():
+                tests.append((_compile_test(comparison, kind, _resolve(values, self._lists), home), is_negated))
         self._tests[kind, home] = tests
         return tests
 

@@ -46,6 +46,7 @@ from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import UNREAD, Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
+from sluicegate.policies.parsing.work import uncounted
 from sluicegate.policies.people.requests import RequestPolicy
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.actions import DEFAULT_POOL, Action, Actions, put_in_cache
@@ -308,7 +309,8 @@ class CompiledPolicy:
         names = action.known_targets
         if (cached := self._target_lists.get(names)) is not None:
             return cached
-        listed = TargetList(entry for name in names for entry in self._lists[name])
+        with uncounted():
+            listed = TargetList(entry for name in names for entry in self._lists[name])
         return put_in_cache(self._target_lists, names, listed, RULE_CACHE_SIZE)
 
     def review_output(self, content: bytes, topic: str, tenant: str) -> Review:
