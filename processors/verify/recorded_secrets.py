@@ -66,7 +66,7 @@ class _FixedVerifier(msgspec.Struct, frozen=True):
 
 
 def _is_unread(event: Journal) -> bool:
-    if isinstance(event, ReadingEvent):
+    if isinstance(event, (ReadingEvent, Refused)):
         return event.reading is not None and event.reading.is_unread
     return isinstance(event, (Result, Quarantined)) and UNREAD_CLASS in event.classes
 
