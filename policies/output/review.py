@@ -29,6 +29,7 @@ from sluicegate.policies.output.marks import list_contexts
 from sluicegate.policies.output.policy import CompiledRule, OutputPolicy
 from sluicegate.policies.output.redaction import HELD, REDACTED, REMOVED, REPLACED, EditableDocument, Span
 from sluicegate.policies.output.scan import Finding, scan
+from sluicegate.policies.output.unnamed_passwords import build_word_cache
 from sluicegate.policies.parsing.json_paths import ROOT, JsonPath, format_json_path, iter_strings, normalize_key
 from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.schemas.errors import BadPayload
@@ -170,6 +171,7 @@ class _OutputReviewer:
         self.policy = policy
         self.keeps_call_tokens = keeps_call_tokens
         self.fields: dict[JsonPath, _FieldAction] = {}
+        self.words = build_word_cache()
         self.classes: set[str] = set()
         self.sensitive_keys: set[JsonPath] = set()
         """The keys that contain a finding, even an allowed one. Details omit these keys, because details are stored
@@ -270,6 +272,7 @@ class _OutputReviewer:
             tenant=self.tenant,
             allowed=allowed - {FOREIGN_TENANT},
             keeps_call_tokens=self.keeps_call_tokens,
+            words=self.words,
         )
         if result.exceeded is not None:
             raise _Unreviewable(f"Cannot be scanned: {result.exceeded}")

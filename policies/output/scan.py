@@ -27,6 +27,7 @@ from typing import Any, Final, TypeGuard
 
 import msgspec
 
+from sluicegate.policies.output.binary_patches import mask_binary_patches
 from sluicegate.policies.output.call_tokens import mask_names, mask_names_in_strings
 from sluicegate.policies.output.decodings import (
     ENTRY_SEPARATOR,
@@ -41,7 +42,7 @@ from sluicegate.policies.output.log_messages import extract_message_layers
 from sluicegate.policies.output.structured_secrets import find_named_secrets
 from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
-from sluicegate.policies.output.unnamed_passwords import find_unnamed_passwords
+from sluicegate.policies.output.unnamed_passwords import WordCache, build_word_cache, find_unnamed_passwords
 from sluicegate.policies.output.wrapped import find_wrapped
 from sluicegate.policies.parsing.work import spend
 
@@ -129,17 +130,21 @@ def scan(
     tenant: str | None = None,
     allowed: frozenset[str] = frozenset(),
     keeps_call_tokens: bool = False,
+    words: WordCache | None = None,
 ) -> ScanResult:
     """Return all findings in a document as `json.loads` returns it.
 
     ``tenant`` is the tenant of the job; its identifiers are not foreign. Of the classes in ``allowed`` the caller
     needs to know only whether they occur and in which keys, so not all their values are reported. With
-    ``keeps_call_tokens``, a token that a tool issues for its next call is not a finding; see `call_tokens`.
+    ``keeps_call_tokens``, a token that a tool issues for its next call is not a finding; see `call_tokens`. Pass the
+    same ``words`` to several scans of one document, so that each word is examined only once.
     """
-    entries = _Entries(limits)
+    entries = _Entries(limits, words or build_word_cache())
     findings: dict[Finding, int] = {}  # each finding with the index of its entry, for sorting
     try:
         entries.read(document)
+        if detectors.detects_by_name:  # only those searches take random text for a secret
+            entries.data = mask_binary_patches(entries.data)
         _search(entries, detectors, limits, tenant, allowed, findings)
         if detectors.detects_by_name:
             _add_named_secrets(document, entries, findings)
@@ -189,8 +194,8 @@ def _sort_findings(findings: dict[Finding, int]) -> tuple[Finding, ...]:
 class _Entries:
     """The keys and values of a document joined into one text, with a mapping from each entry back to its path."""
 
-    def __init__(self, limits: ScanLimits) -> None:
-        self.limits = limits
+    def __init__(self, limits: ScanLimits, words: WordCache) -> None:
+        self.limits, self.words = limits, words
         self.texts: list[str] = []
         self.origins: list[tuple[Path, str | int | None, bool, bool]] = []
         """For each entry: the path of its container, its key or index in that container, whether the entry's key is
@@ -409,7 +414,7 @@ def _search(
     for layer in layers:  # the list grows while the loop runs
         spend(300 + 2 * len(layer.data) + 10 * layer.data.count(b"\n"))
         candidates_left += limits.candidates_max * (len(layer.data) // BUDGET_BYTES)
-        for hit in _find_layer_hits(layer, detectors, tenant, allowed):
+        for hit in _find_layer_hits(layer, detectors, tenant, allowed, entries.words):
             candidates_left -= 1
             spend(60)
             if isinstance(hit, int):  # the length of a match that a validator rejected
@@ -437,11 +442,11 @@ def _search(
 
 
 def _find_layer_hits(
-    layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str]
+    layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str], words: WordCache
 ) -> Iterator[Hit | int]:
     """Yield the hits of the detectors, then secrets found by name in plain text, then line-wrapped values."""
     yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
     if detectors.detects_by_name:
-        spans = chain(find_in_text(layer), find_unnamed_passwords(layer))
+        spans = chain(find_in_text(layer), find_unnamed_passwords(layer, words))
         yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in spans)
         yield from find_wrapped(layer.data)

@@ -58,7 +58,7 @@ PLAIN_CHARS_MAX: Final = 32
 """A longer value without symbols is a hash or an encoding."""
 SYMBOL_SHARE_MAX: Final = 0.6
 """With more symbols, a value needs a word for a password or a service near it."""
-CACHED_WORDS_MAX: Final = 4096
+CACHED_WORDS_MAX: Final = 100_000
 
 _PASSWORD_WORDS: Final = (
     rb"assw[od]|passphrase|pass(?:\b|_)|pwd?(?:\b|_)|kennwort|cred(?:ential|s\b)|log[io]n|secret|psk\b|"
@@ -177,12 +177,19 @@ The keys only document the patterns. About one generated password in 500 matches
 _OTHER_VALUE: Final = re.compile(b"|".join(_OTHER_VALUES.values()))
 
 
-def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
+WordCache = Callable[[bytes], RandomPart | None]
+
+
+def build_word_cache() -> WordCache:
+    """Return a cache for the examined words of one document. Drop it with the document, so that no secret is kept."""
+    return lru_cache(CACHED_WORDS_MAX)(_find_candidate)
+
+
+def find_unnamed_passwords(layer: Layer, find_candidate: WordCache) -> Iterator[Span]:
     """Yield the span of each value that is random enough for the text around it."""
     if _has_text_of_binary(layer):
         return
     data, is_decoded = layer.data, _is_decoded(layer)
-    find_candidate = lru_cache(CACHED_WORDS_MAX)(_find_candidate)  # for this scan only, so that no secret is kept
     for offset, word in _split_words(data, sorted(set(_find_runs(data)))):
         if part := find_candidate(word):
             start, end = offset + part.start, offset + part.end
@@ -193,7 +200,7 @@ def find_unnamed_passwords(layer: Layer) -> Iterator[Span]:
         yield from _find_lists(layer, find_candidate)
 
 
-def _find_lists(layer: Layer, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+def _find_lists(layer: Layer, find_candidate: WordCache) -> Iterator[Span]:
     """Yield the values of each list below the word "password", such as a CSV file with one column.
 
     The values need no symbol, because the list has nothing else that the heading could mean.
@@ -220,7 +227,7 @@ def _find_lists(layer: Layer, find_candidate: Callable[[bytes], RandomPart | Non
             yield from values
 
 
-def _find_list_items(data: bytes, run: Span, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+def _find_list_items(data: bytes, run: Span, find_candidate: WordCache) -> Iterator[Span]:
     """Yield the candidates in a run of printable characters, unless the text before them calls them something else."""
     for offset, word in _split_words(data, [run]):
         if part := find_candidate(word):
@@ -234,7 +241,7 @@ def _find_list_items(data: bytes, run: Span, find_candidate: Callable[[bytes], R
             yield start, end
 
 
-def _find_series(data: bytes, find_candidate: Callable[[bytes], RandomPart | None]) -> Iterator[Span]:
+def _find_series(data: bytes, find_candidate: WordCache) -> Iterator[Span]:
     """Yield the values of each series below the word "password". This needs no knowledge of the table's format."""
     heading = _SERIES_HEADING.search(data)
     while heading is not None:

@@ -69,6 +69,11 @@ def _compile_detectors() -> tuple[Detectors, Any]:
     return Detectors(key_specs + number_specs), re2.compile(pattern)
 
 
+def has_fixed_format_value(data: bytes) -> bool:
+    """Return whether a text has a key or a number that is recognised by its format alone."""
+    return any(isinstance(hit, Hit) for hit in _compile_detectors()[0].find_hits(data, None))
+
+
 def find_wrapped(data: bytes) -> Iterator[Hit]:
     """Yield a hit for each line's part of a wrapped value."""
     if b"\n" not in data:

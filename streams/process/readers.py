@@ -43,7 +43,6 @@ WAIT_SEC_MAX: Final = 3_600
 TRIES_MAX: Final = 3
 """A reader may be killed for reasons that have nothing to do with its task."""
 MEMORY_BYTES_MAX: Final = 4 * 2**30
-NICENESS: Final = 5
 
 
 class Answer(NamedTuple, Generic[T]):
@@ -187,7 +186,6 @@ def _answer_next() -> None:
 def main() -> None:
     """Answer the tasks on standard input until it ends. The only argument is the memory limit in bytes."""
     start_thread("end-with-parent", _exit_with_parent, os.getppid())
-    os.nice(NICENESS)
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core dump would keep content that must be erasable
     with suppress(ValueError, OSError):  # macOS refuses this limit, and so does a system that has set a lower one
         resource.setrlimit(resource.RLIMIT_DATA, (int(sys.argv[1]), int(sys.argv[1])))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import base64
 import json
 import random
+import subprocess
 from itertools import islice
+from pathlib import Path
 
 import pytest
 
@@ -18,7 +20,7 @@ from tests.support.worlds.world import World
 
 NOISE = random.Random(1)
 EXPENSIVE = {
-    "a binary diff": "\n".join(base64.b85encode(NOISE.randbytes(52)).decode() for _ in range(450)),
+    "base85": "\n".join(base64.b85encode(NOISE.randbytes(52)).decode() for _ in range(450)),
     "wrapped keys in several encodings": ("sk-a\n" * 40 + "%252541 \u200b\n") * 60,
     "matches that are long and rejected": "-----BEGIN PRIVATE KEY-----[" * 1_000,
 }
@@ -39,6 +41,16 @@ def test_ordinary_text_of_that_size_fits() -> None:
     """Otherwise every file that an agent reads would wait for a reader."""
     with Budget():
         assert review((ROOT / "LICENSE").read_text() * 3) == "ALLOW"
+
+
+def test_a_binary_diff_passes_but_hides_no_secret(tmp_path: Path) -> None:
+    """Its lines were taken for passwords, and after six rounds of redaction the whole output was held."""
+    (tmp_path / "logo.png").write_bytes(random.Random(1).randbytes(30_000))
+    command = ["git", "diff", "--no-index", "--binary", "/dev/null", "logo.png"]
+    diff = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
+    assert review(diff) == "ALLOW"
+    for secret in ("DB_PASSWORD=x7Kq2LmZ9vTw4Rb8", "z=AKIA" + "Q3EGUNXKZ7T5WB2M".ljust(60, "~")):
+        assert review("\n".join([*diff.splitlines()[:20], secret])) != "ALLOW"
 
 
 def test_a_command_that_the_parser_could_not_finish_is_unreadable(monkeypatch: pytest.MonkeyPatch) -> None:
