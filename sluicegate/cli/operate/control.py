@@ -24,8 +24,8 @@ from sluicegate.admin import commands
 from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, parse_run_id
-from sluicegate.cli.operate.losses import warn_of_loss
 from sluicegate.cli.log.dead_letters import list_paused_by_gate
+from sluicegate.cli.operate.losses import warn_of_loss
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements

@@ -156,7 +156,7 @@ def test_an_agent_that_has_had_its_share_gets_a_small_budget(
 
 def test_an_unread_job_is_refused_at_the_limit_of_open_requests(world: IsolatedWorld) -> None:
     """`verify` could read the payload, and must not expect a grant."""
-    world.activate(FILES | {"bundle.yaml": "version: 2"}, sealing=AES_256_GCM, open_requests_max=1)
+    world.activate(FILES | {"bundle.yaml": "version: v2"}, sealing=AES_256_GCM, open_requests_max=1)
     world.submit("pay", "job.pay")
     world.submit("large", "job.read", EXPENSIVE.encode())
     world.answer_readings(fails=True)
