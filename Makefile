@@ -21,13 +21,20 @@ help: ## this list
 
 install: $(STAMP) ## make .venv with everything that running Sluicegate needs (PYTHON=... chooses another interpreter)
 
+# A virtual environment has absolute paths, so it is made again after the checkout was moved or copied.
+HAS_MOVED := $(shell old=$$(cat $(VENV)/lib/*/site-packages/__editable__.sluicegate-*.pth 2>/dev/null) && \
+	! test "$$old" -ef . && ! test -L $(VENV) && echo yes)
+ifeq ($(HAS_MOVED),yes)
+.PHONY: $(STAMP)
+endif
+
 # The stamp is written last: an install that was interrupted is begun again, a finished one costs nothing.
 # pyproject.toml says which packages are needed; the lock gives their versions and hashes. Of the tools, setuptools
 # installs the project, and pytest runs examples/test_your_policy.py.
 $(STAMP): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo 'python 3.11 or newer is needed; name one: make install PYTHON=python3.12' >&2; exit 1; }
-	@test -x $(BIN)/python && $(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) || \
+	@test -z '$(HAS_MOVED)' && test -x $(BIN)/python && $(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV) || \
 		{ echo '`$(PYTHON) -m venv` does not work here; on Debian install python3-venv' >&2; exit 1; }
 	@echo "installing packages into $(VENV), once (about 0.9 GB on disk, up to a few minutes)"
 	@awk '/^[a-z]/ { own = /^uv==/ } own' requirements.lock > $(VENV)/uv.txt
@@ -37,7 +44,7 @@ $(STAMP): requirements.lock pyproject.toml
 	@$(UV) --require-hashes -r $(VENV)/needed.txt --constraints requirements.lock
 	@$(UV) --no-build-isolation -e .
 	@touch $@
-	@echo "installed; next: make demo"
+	@echo "installed; next: $(if $(HAS_MOVED),run $(BIN)/sluicegate setup again if you use it,make demo)"
 
 install-dev: $(DEV_STAMP) ## add the tools for development; the targets that need them do this by themselves
 

@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple
 from filelock import FileLock
 
 from sluicegate.files.atomic import sync_path
+from sluicegate.outbound.libraries import create_maven_context
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 
 KAFKA_VERSION: Final = "4.3.1"
@@ -145,7 +146,6 @@ def _fetch(jars: list[LockedJar], folder: Path) -> None:
 def _fetch_jar(jar: LockedJar, temp_dir: Path) -> Path:
     """Get one jar from the user's local Maven repository, or else download it."""
     from jgo.config import GlobalSettings
-    from jgo.maven import MavenContext
 
     settings = GlobalSettings.load()
     repo_path = Path(*jar.group.split("."), jar.artifact, jar.version, jar.file)
@@ -153,9 +153,7 @@ def _fetch_jar(jar: LockedJar, temp_dir: Path) -> Path:
     if local_copy.exists() and _hash_file(local_copy) == jar.sha256:
         temp_dir.mkdir(parents=True, exist_ok=True)
         return Path(shutil.copyfile(local_copy, temp_dir / jar.file))
-    # Mirrors in the user's jgo settings come before jgo's default repository.
-    remote = {**settings.repositories, **MavenContext().remote_repos} if settings.repositories else None
-    context = MavenContext(repo_cache=temp_dir, remote_repos=remote, timeout=_HTTP_SEC_MAX)
+    context = create_maven_context(settings.repositories, repo_cache=temp_dir, timeout=_HTTP_SEC_MAX)
     artifact = context.project(jar.group, jar.artifact).at_version(jar.version).artifact()
     for attempt in range(_TRIES):
         try:

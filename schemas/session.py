@@ -9,6 +9,9 @@ import msgspec
 MORE_FOLDERS_MAX: Final = 64
 """How many further folders a workspace can have. Any others count as outside."""
 
+HOOK_FILES_MAX: Final = 16
+"""How many paths `Session.hook_files` can have. Any others are ignored."""
+
 SHORTENED: Final = "[…] "
 """The start of a user's request of which only the end was kept."""
 
@@ -24,6 +27,8 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         run_folders: Run folders of Sluicegate that the call must not reach. The agent API fills this in. It can only
             make a call wait.
         more_folders: Further folders of the workspace, such as git worktrees. The model must not be able to add one.
+        hook_files: The real paths of a coding agent's settings that are kept among dotfiles, and the `.git` of their
+            repositories. The hooks fill this in. It can only make a call wait.
 
     Example:
         ```python
@@ -38,3 +43,4 @@ class Session(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     cwd: str | None = None
     run_folders: tuple[str, ...] = ()
     more_folders: tuple[str, ...] = ()
+    hook_files: tuple[str, ...] = ()

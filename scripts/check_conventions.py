@@ -21,6 +21,17 @@ SKIPS: Final = frozenset("skip skipif xfail importorskip".split())
 GROUP_SYNTAX: Final = re.compile(r"\\.|\[\^?\]?(?:\\.|[^\]\\])*\]|\((?:\?>)?|\)(?:(?:[*+?]|\{[0-9,]+\})\+)?", re.DOTALL)
 """In a regular expression: an escape, a set, the start of a group, or its end with a possessive quantifier."""
 
+HTTP_CLIENT: Final = re.compile(
+    r"""(httpx2?|requests|aiohttp|urllib3)\.(\w+\.)*
+        (\w*Client|\w*[Ss]ession|ProxyManager|get|post|put|patch|delete|head|options|request|stream)
+    | urllib\.request\.(urlopen|urlretrieve|build_opener)
+    | (boto3|hvac|openai|anthropic|websockets?|mcp\.client|opentelemetry\.exporter|pydantic_ai\.(models|providers))\..+
+    | (botocore|clickhouse_connect)\..*(get|create)_\w*(client|session)
+    | (slack_sdk|confluent_kafka\.schema_registry|jwt)\..*Client
+    | pydantic_ai\.Agent | jgo\..*MavenContext""",
+    re.VERBOSE,
+)
+"""The functions and classes that send requests to the proxy in the environment. Add those of each new library."""
 TEST_MODULE: Final = re.compile(r"tests\.(?:\w+\.)*test_\w+")
 
 
@@ -82,6 +93,27 @@ def find_imports_of_tests(source: str) -> list[str]:
     return [f"line {line}: imports a test file" for line in sorted(lines)]
 
 
+def find_http_clients(source: str) -> list[str]:
+    """Each call that creates an HTTP client which could use a proxy, under whatever name it was imported."""
+    origins: dict[str, str] = {}
+    calls = []
+    for node in ast.walk(parsed(source)):
+        if isinstance(node, ast.Import):
+            for alias in node.names:
+                package = alias.name.partition(".")[0]
+                origins[alias.asname or package] = alias.name if alias.asname else package
+        elif isinstance(node, ast.ImportFrom):
+            origins |= {alias.asname or alias.name: f"{node.module}.{alias.name}" for alias in node.names}
+        elif isinstance(node, ast.Call):
+            calls.append(node)
+    found = []
+    for call in calls:
+        first, dot, rest = ast.unparse(call.func).partition(".")
+        if first in origins and HTTP_CLIENT.fullmatch(origins[first] + dot + rest):
+            found.append(f"line {call.lineno}: creates an HTTP client")
+    return found
+
+
 def check_file(path: Path, source: str) -> Iterator[str]:
     """Yield each problem of one file, with advice. ``path`` is relative to the root of the repository."""
     checks: list[tuple[Callable[[str], list[str]], str]] = [
@@ -94,6 +126,8 @@ def check_file(path: Path, source: str) -> Iterator[str]:
         checks.append((find_sleeps_and_skips, "a test waits for an event (tests/support/waiting.py), and always runs"))
     if path.parts[0] not in ("scripts", "tests"):  # only what users run
         checks.append((find_possessive_groups, "write `(?>ab)*+` instead of `(?:ab)*+`"))
+    if path.parts[0] not in ("scripts", "tests", "examples") and not path.is_relative_to("sluicegate/outbound"):
+        checks.append((find_http_clients, "do that in sluicegate/outbound, which keeps local requests from a proxy"))
     for check, advice in checks:
         for problem in check(source):
             yield f"{problem}; {advice}"

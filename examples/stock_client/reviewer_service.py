@@ -61,6 +61,9 @@ class Service:
     def __init__(self, args: argparse.Namespace) -> None:
         self._args, self._prefix = args, "" if args.tenant == "default" else f"{args.tenant}."
         self._key = Ed25519PrivateKey.from_private_bytes(base64.b64decode(args.key_file.read_text().strip()))
+        # A key service on this machine has no TLS, so a company's proxy would see the keys.
+        if (exempt := urllib.request.getproxies().get("no", "")) != "*":
+            os.environ.update(no_proxy=f"localhost,127.0.0.1,{exempt}")
         self._registry = SchemaRegistryClient({"url": args.registry})
         self._decode = AvroDeserializer(self._registry)
         login = self._prefix + args.login

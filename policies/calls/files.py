@@ -33,6 +33,7 @@ from sluicegate.policies.calls.reach import (
     RunFolder,
     Search,
     find_run_folders,
+    may_be_under,
     may_lead_to,
     may_reach_process,
     may_select_policy_file,
@@ -40,7 +41,7 @@ from sluicegate.policies.calls.reach import (
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.schemas.session import MORE_FOLDERS_MAX
+from sluicegate.schemas.session import HOOK_FILES_MAX, MORE_FOLDERS_MAX
 
 Access = Literal["read", "glob", "search", "write", "write_tree", "delete", "delete_tree", "run"]
 """`search` and the accesses that end in `_tree` reach everything below a folder. `glob` picks the files of a search."""
@@ -100,6 +101,8 @@ class Place(NamedTuple):
     """The run folder of the agent API that has passed the call on, in each of its spellings."""
     more_folders: tuple[str, ...] = ()
     """Further folders of the workspace, such as git worktrees, in normal form and with the deepest first."""
+    hook_files: tuple[str, ...] = ()
+    """As in `Session`, but folded."""
 
     @property
     def home(self) -> str:
@@ -115,6 +118,15 @@ class Place(NamedTuple):
         """All folders of the workspace, with the main one first."""
         return self.more_folders if self.workspace is None else (self.workspace, *self.more_folders)
 
+    def holds_hooks(self, path: str) -> bool:
+        """Return whether a path in normal form can be one of `hook_files`, or a parent of one."""
+        return any(may_lead_to(fold_path(path), file) for file in self.hook_files)
+
+    def shares_repository_with_hooks(self, folder: str) -> bool:
+        """Return whether git, if it runs in a folder in normal form, can change one of `hook_files`."""
+        checkouts = (file.removesuffix("/.git") for file in self.hook_files if file.endswith("/.git"))
+        return self.holds_hooks(folder) or any(may_be_under(fold_path(folder), checkout) for checkout in checkouts)
+
     def find_root(self, path: str) -> str | None:
         """Return the folder of the workspace that contains a path in normal form, or None."""
         for root in self.roots:
@@ -124,7 +136,11 @@ class Place(NamedTuple):
 
 
 def make_place(
-    workspace: str | None, cwd: str | None = None, run_folders: Sequence[str] = (), more_folders: Sequence[str] = ()
+    workspace: str | None,
+    cwd: str | None = None,
+    run_folders: Sequence[str] = (),
+    more_folders: Sequence[str] = (),
+    hook_files: Sequence[str] = (),
 ) -> Place:
     """Return the place for folders that are not yet in normal form. Without ``cwd``, a call runs in the workspace."""
     folder = None if workspace is None else normalize_path(workspace)
@@ -135,7 +151,8 @@ def make_place(
     plain = (path for path in run_folders[:RUN_FOLDERS_MAX] if path.count("/") <= NAMES_MAX)
     more = {normalize_path(path, None, find_home(folder)) or "/" for path in more_folders[:MORE_FOLDERS_MAX]}
     deepest_first = sorted(more - {"/", folder}, key=lambda path: (-len(path), path))
-    return Place(folder, working, tuple(plain), tuple(deepest_first))
+    hooks = filter(None, (normalize_path(path) for path in hook_files[:HOOK_FILES_MAX] if path.count("/") <= NAMES_MAX))
+    return Place(folder, working, tuple(plain), tuple(deepest_first), tuple(map(fold_path, hooks)))
 
 
 class _Patterns:
@@ -344,7 +361,9 @@ class FileRules:
             kinds.append("option_name")
         # `sed -i s/deny/allow/ */*.yaml` also edits a policy whose folder is in the workspace.
         may_be_policy = any(may_select_policy_file(folded, folder) for folder in self._policy_folders)
-        if may_be_policy or self._gate_settings.covers(folded):
+        may_be_hook = any(may_be_under(folded, file) for file in place.hook_files)
+        may_hold_hook = access.endswith("_tree") and place.holds_hooks(path)
+        if may_be_policy or may_be_hook or may_hold_hook or self._gate_settings.covers(folded):
             kinds.append("gate_settings")
 
         if not is_inside and self._is_scratch(folded, place, deletes=deletes):

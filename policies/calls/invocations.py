@@ -82,6 +82,11 @@ _INERT_KINDS: Final = ("unknown_program", "unknown_usage", "unknown_variable", "
 """What prose and subcommands often yield if they are read as a command, as `set viewport 800` does."""
 _OFTEN_WRAPPED: Final = frozenset("awk bun cargo curl gh git make npm npx pip pnpm rg sed tar uv wget yarn".split())
 """Programs whose name, as the first argument of an unknown program, is hardly a subcommand."""
+_REPLACES_WORK_TREE: Final = re.compile(
+    r"git (?:stash|checkout|switch|restore|reset|clean|merge|cherry-pick|revert|rebase|pull|bisect|apply|read-tree|rm"
+    r"|submodule)|gh pr checkout"
+)
+"""Matches the start of the commands that can replace files of a repository without naming them."""
 _IMAGE_BUILDS: Final = ("docker build", "docker buildx build", "podman build")
 _TASK_FILES: Final = {"make": "Makefile", "just": "justfile", "task": "Taskfile.yml", "rake": "Rakefile"}
 """The file from which each task runner takes its commands."""
@@ -400,12 +405,20 @@ class InvocationReader(WordReader):
             # In `curl -T report.pdf URL`, a permit for the URL must not cover the upload of any file.
             for upload in list_values(match, "read"):
                 self.add("send", upload)
+        self._check_hooks_in_repository(match, whole, context)
         self._read_implied_paths(match, whole, context)
         self._read_stdin(match, whole, context)
         # Any folder below the workspace can be a repository of its own, with a name that the agent has chosen.
         is_at_top = context.folders == {self._place.workspace}
         workspace = self._place.workspace if is_at_top else None
         return output or predict_output(words, context.stdin, workspace)
+
+    def _check_hooks_in_repository(self, match: Invocation, whole: Value, context: Context) -> None:
+        """Record the effect `gate_settings` for a command such as `git stash` in the repository that has the hooks."""
+        if not self._place.hook_files or match.effect == "read" or not _REPLACES_WORK_TREE.match(match.name):
+            return
+        if any(folder is None or self._place.shares_repository_with_hooks(folder) for folder in context.folders):
+            self.add("gate_settings", whole, match.name)
 
     def _list_known_scopes(self, match: Invocation, words: Sequence[Value], context: Context) -> ScopeNames:
         """Return what an approval can cover in its conversation, for the own effect of a command in the table."""

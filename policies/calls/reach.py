@@ -208,6 +208,12 @@ def may_select_policy_file(path: str, folder: str) -> bool:
     return len(names) in _match_names([*parents, last_name] if last_name == ANY_DEPTH else parents, names)
 
 
+def may_be_under(path: str, folder: str) -> bool:
+    """Return whether a path can be a file or folder, or lie below it. Both must be folded."""
+    names = _split(folder)
+    return len(names) in _match_names(_split(path), names)
+
+
 def may_lead_to(path: str, folder: str) -> bool:
     """Return whether a path can be a folder or one of its parents. Both must be folded."""
     patterns, names = _split(path), _split(folder)

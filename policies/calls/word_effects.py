@@ -275,8 +275,9 @@ class WordReader:
         self._check_policy_below(value, folders)
 
     def _check_policy_below(self, value: Value, folders: Folders) -> None:
-        """Record the effect `gate_settings` if a word can name the policy's folder or one of its parents."""
-        if any(map(self._knowledge.files.holds_policy, self._resolve_known(value.text, folders))):
+        """Record the effect `gate_settings` if a word can name the policy's folder, a hook's file, or a parent."""
+        paths = self._resolve_known(value.text, folders)
+        if any(self._knowledge.files.holds_policy(path) or self._place.holds_hooks(path) for path in paths):
             self.add("gate_settings", value)
 
     def _resolve_known(self, text: str, folders: Folders) -> list[str]:

@@ -87,7 +87,8 @@ def find_place(action: Action, session: Session) -> Place:
     workspace, more_folders = action.workspace, action.more_folders
     if workspace == ADAPTER:
         workspace, more_folders = session.workspace, (*more_folders, *session.more_folders)
-    return make_place(workspace, session.cwd if action.pool == AGENT_POOL else None, session.run_folders, more_folders)
+    cwd = session.cwd if action.pool == AGENT_POOL else None
+    return make_place(workspace, cwd, session.run_folders, more_folders, session.hook_files)
 
 
 def evaluate_conditions(

@@ -23,15 +23,14 @@ from itertools import compress
 from typing import Any, Final, Self, cast
 from urllib.parse import urlencode
 
-import clickhouse_connect
 import msgspec
 import urllib3
 from clickhouse_connect.datatypes.base import ClickHouseType
 from clickhouse_connect.driver.binding import bind_query
 from clickhouse_connect.driver.exceptions import ClickHouseError
 from clickhouse_connect.driver.httpclient import HttpClient
-from clickhouse_connect.driver.httputil import get_pool_manager
 
+from sluicegate.outbound.clickhouse import connect_clickhouse
 from sluicegate.processors.clickhouse.job_updates import JobUpdater
 from sluicegate.processors.clickhouse.tables import (
     EVENTS,
@@ -48,7 +47,6 @@ from sluicegate.processors.clickhouse.tables import (
 )
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
 from sluicegate.streams.contract.topics import DEFAULT_TENANT
-from sluicegate.streams.process.loopback import LOOPBACK
 from sluicegate.text.urls import mask_passwords, mask_url
 
 log = logging.getLogger(__name__)
@@ -215,12 +213,8 @@ class AuditStore:
         """
         self.dsn, self._on_overrun = dsn, on_overrun
         self.database, self.raw_database = database, database + RAW_SUFFIX
-        # The driver would send even requests for this machine to the proxy that the environment names.
-        options = {"pool_mgr": get_pool_manager()} if f"@{LOOPBACK}:" in dsn else {}
         try:
-            client = clickhouse_connect.get_client(
-                dsn=dsn, settings=dict(SERVER_SETTINGS), autogenerate_session_id=False, **options
-            )
+            client = connect_clickhouse(dsn, settings=dict(SERVER_SETTINGS), autogenerate_session_id=False)
         except Exception as error:  # noqa: BLE001  # the driver raises many kinds of errors; all mean the same here
             raise self._build_outage_error(error) from None
         self._writer = cast(HttpClient, client)

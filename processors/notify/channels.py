@@ -31,6 +31,7 @@ from typing import Any, Final, Protocol
 import aiohttp
 import msgspec
 
+from sluicegate.outbound.libraries import create_aiohttp_session
 from sluicegate.processors.notify.notifications import Notification
 from sluicegate.processors.notify.settings_file import (
     MailEntry,
@@ -104,7 +105,7 @@ async def post(url: str, body: bytes, headers: Mapping[str, str]) -> HttpResult:
     try:
         async with (
             asyncio.timeout(SEND_SEC_MAX),
-            aiohttp.ClientSession(connector=connector, timeout=timeouts, trust_env=True) as session,
+            create_aiohttp_session(url, connector=connector, timeout=timeouts) as session,
             session.post(url, data=body, headers=headers, allow_redirects=False) as response,
         ):
             content = bytearray()

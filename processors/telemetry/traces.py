@@ -11,13 +11,13 @@ from collections.abc import Mapping
 from typing import Final
 
 from opentelemetry.context import Context
-from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.resources import OTELResourceDetector, Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import BatchSpanProcessor
 from opentelemetry.trace import SpanKind, StatusCode, format_trace_id, set_span_in_context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
+from sluicegate.outbound.libraries import create_span_exporter
 from sluicegate.processors.telemetry.jobs import TracedJob, Value
 
 NS_PER_MS: Final = 1_000_000
@@ -33,7 +33,7 @@ class TraceExporter:
         self._provider = TracerProvider(
             resource=resource.merge(OTELResourceDetector().detect()), shutdown_on_exit=False
         )
-        self._provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
+        self._provider.add_span_processor(BatchSpanProcessor(create_span_exporter()))
         self._tracer = self._provider.get_tracer("sluicegate")
 
     def send(self, job: TracedJob) -> str:

@@ -22,6 +22,7 @@ from typing import Final
 
 import httpx2
 
+from sluicegate.outbound.client import create_client
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.streams.log.merkle import NodeSource, prove_consistency
 from sluicegate.text.urls import mask_passwords
@@ -74,7 +75,10 @@ class Witness:
         body = f"old {old_size}\n{proof_lines}\n{checkpoint}".encode()
         headers = {"content-type": "text/plain; charset=utf-8"}
         try:
-            with httpx2.stream("POST", self._url, content=body, headers=headers, timeout=TIMEOUT_SEC) as response:
+            with (
+                create_client() as client,
+                client.stream("POST", self._url, content=body, headers=headers, timeout=TIMEOUT_SEC) as response,
+            ):
                 return response.status_code, next(response.iter_bytes(ANSWER_BYTES_MAX), b"")
         except (httpx2.HTTPError, httpx2.InvalidURL) as error:
             raise Unavailable(f"the witness does not answer ({mask_passwords(str(error), self._url)})") from None

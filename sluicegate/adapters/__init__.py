@@ -6,8 +6,8 @@ give the model only the reviewed output. Start reading at `client`, and then `li
 - `function` gates a plain Python function, and `mcp/` gates the tools of an MCP server.
 - `langchain`, `openai_agents` and `pydantic_ai` adapt these frameworks. They share `tools` and `threads`.
 - `values`, `tables` and `descriptions` convert Python objects to JSON for review, and back.
-- `status` has what a call returns, `conversations` adds the user's request to a call, and `api_requests` and `endpoint`
-  send the HTTP requests.
+- `status` has what a call returns, `conversations` adds the user's request to a call, and `api_requests` sends the
+  HTTP requests.
 """
 
 from __future__ import annotations

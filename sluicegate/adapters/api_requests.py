@@ -20,8 +20,8 @@ from urllib.parse import urlencode
 
 import httpx2
 
-from sluicegate.adapters.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, is_loopback, parse_url
 from sluicegate.adapters.status import Refused
+from sluicegate.outbound.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, is_loopback, parse_url
 from sluicegate.schemas.errors import BadInput, BadPayload, Unavailable
 from sluicegate.text.urls import mask_url
 

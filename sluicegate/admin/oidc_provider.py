@@ -21,6 +21,7 @@ import httpx2
 import jwt
 import msgspec
 
+from sluicegate.outbound.client import create_client
 from sluicegate.policies.documents.login import is_secure_url
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -107,7 +108,7 @@ def create_provider_http(settings: Settings) -> httpx2.Client:
     logging.getLogger("httpx2").setLevel(logging.WARNING)  # it would log every request to the provider
     authority = keys.read_secret(settings, keys.OIDC_CA, "").decode() if keys.has_secret(settings, keys.OIDC_CA) else ""
     try:
-        return httpx2.Client(verify=ssl.create_default_context(cadata=authority.strip() or None))
+        return create_client(ssl.create_default_context(cadata=authority.strip() or None))
     except ssl.SSLError:
         raise BadInput(f"`{keys.OIDC_CA}` holds no certificate in PEM; correct it and enrol the host again") from None
 

@@ -99,6 +99,7 @@ class Catalogue:
             signed_request=session.signed_request if has_targets and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
+            hook_files=session.hook_files if may_touch_files else (),
             run_folders=run_folders if may_touch_files else (),
             more_folders=session.more_folders if has_paths and action.workspace == ADAPTER else (),
         )

@@ -23,6 +23,7 @@ from sluicegate.model_reviewer.prompt import (
     compute_fingerprint,
     parse_answer,
 )
+from sluicegate.outbound.libraries import create_model
 from sluicegate.schemas.errors import BadInput
 
 if TYPE_CHECKING:
@@ -92,9 +93,7 @@ class Judge:
 def _create_model(name: str) -> Model:
     """Return a client for `provider:model`, without connecting. Raises BadInput."""
     try:
-        from pydantic_ai.models import infer_model
-
-        model = infer_model(name)
+        model = create_model(name)
     except ImportError as error:
         raise BadInput(f"{format_missing_extra(name, 'model')} ({error})") from None
     except Exception as error:  # noqa: BLE001  # each provider has its own errors

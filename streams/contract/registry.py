@@ -17,6 +17,7 @@ from collections.abc import Mapping
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from sluicegate.outbound.libraries import create_registry_client
 from sluicegate.schemas.avro import NAMESPACE
 from sluicegate.schemas.catalogue import SchemaVersion, list_all_versions, load_schema
 from sluicegate.schemas.codec import Registry, read_schema_id
@@ -109,12 +110,9 @@ class ServerRegistry:
             return self._versions
 
     def _register_all(self) -> dict[int, SchemaVersion]:
-        # Imported here, because the import is slow and most setups have no server.
-        from confluent_kafka.schema_registry import SchemaRegistryClient
-
         own = {version.id: version for version in list_all_versions()}
         try:
-            with SchemaRegistryClient(self._build_config()) as client:
+            with create_registry_client(self._build_config()) as client:
                 versions = {self._register(client, version): version for version in own.values()}
         except Unavailable:
             raise

@@ -14,6 +14,7 @@ from contextlib import closing, contextmanager
 from typing import Any, Final, Protocol
 
 from sluicegate.extras import format_install_advice
+from sluicegate.outbound.libraries import create_aws_client, create_vault_client
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.text.urls import mask_passwords
 
@@ -66,11 +67,10 @@ class _AwsKms:
     @contextmanager
     def _client(self) -> Iterator[Any]:
         with _translate_errors(f"aws:{self._key}"):
-            import boto3
             from botocore.config import Config
 
             limits = Config(connect_timeout=TIMEOUT_SEC, read_timeout=TIMEOUT_SEC, retries={"max_attempts": 0})
-            with closing(boto3.Session().client("kms", config=limits)) as client:
+            with closing(create_aws_client("kms", config=limits)) as client:
                 yield client
 
 
@@ -95,9 +95,7 @@ class _VaultKms:
     @contextmanager
     def _transit(self) -> Iterator[Any]:
         with _translate_errors(f"vault:{self._mount}/{self._key}"):
-            import hvac
-
-            client = hvac.Client(timeout=TIMEOUT_SEC, namespace=os.environ.get("VAULT_NAMESPACE"))
+            client = create_vault_client(timeout=TIMEOUT_SEC, namespace=os.environ.get("VAULT_NAMESPACE"))
             with closing(client.adapter):
                 yield client.secrets.transit
 

@@ -15,8 +15,9 @@ from sluicegate.cli.main import run
 from sluicegate.coding_agents.claude_code.install import EVENTS, build_hook, write_hooks
 from sluicegate.coding_agents.command import main
 from tests.support.adapters.claude_code import ScriptedModel, Step, claude
-from tests.support.adapters.claude_code_project import bash
+from tests.support.adapters.claude_code_project import MANAGED, bash
 from tests.support.fixtures.api import ApiTenant
+from tests.support.servers.recording_server import RecordingServer
 
 pytestmark = pytest.mark.kafka
 
@@ -79,6 +80,32 @@ def test_git_does_not_remove_the_hooks(machine: Machine) -> None:
     routine = "touch a; git stash -u; touch b; git stash -a; git clean -ffdx; git reset --hard; git switch other"
     assert MESSAGES["denied"] in machine.run(machine.shop, lambda: machine.shell(routine), DENIED).results[0]
     assert MESSAGES["denied"] in machine.run(machine.shop / "web", DENIED).results[0]
+
+
+@pytest.mark.parametrize("way", ["http", "organisation", pytest.param("exempt", marks=pytest.mark.campaign)])
+def test_the_token_does_not_go_to_the_proxy(machine: Machine, way: str) -> None:
+    """The request to the model still uses the proxy. In an organisation, only the user can exempt the gate."""
+    address = machine.site.url.removeprefix("http://")
+    if way == "http":
+        assert main(["install", f"--settings={machine.settings}"]) == 0
+    with RecordingServer() as proxy:
+        variables = machine.site.environment | {"HOME": str(machine.shop.parent), "HTTP_PROXY": proxy.url}
+        variables["NO_PROXY"] = address if way == "exempt" else "intranet.example"
+        _, printed = claude(machine.shop, variables, flags="go" if way == "http" else f"go {MANAGED}")
+    assert [target for target in proxy.targets if address in target] == []
+    assert any("/v1/messages" in target for target in proxy.targets) == (way != "organisation")
+    assert ("add 127.0.0.1 to NO_PROXY" in printed["result"]) == (way == "organisation")
+
+
+@pytest.mark.parametrize("way", ["script", pytest.param("http", marks=pytest.mark.campaign)])
+def test_git_cannot_remove_linked_hooks_unasked(machine: Machine, way: str) -> None:
+    """The user's settings are a link into the repository in which the agent works."""
+    machine.settings.symlink_to(machine.settings.rename(machine.shop / "claude.json"))
+    if way == "http":
+        assert main(["install", f"--settings={machine.settings}"]) == 0
+    model = machine.run(machine.shop, bash("git add web"), bash("git stash -u"))
+    assert [MESSAGES["denied"] in result for result in model.results] == [False, True]
+    assert "hooks" in machine.settings.read_text()
 
 
 def test_a_fresh_worktree_is_gated(machine: Machine) -> None:

@@ -63,7 +63,7 @@ class _Handler(BaseHTTPRequestHandler):
 
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[RecordingServer]:
-    monkeypatch.setattr("sluicegate.adapters.endpoint.IDLE_SEC_MAX", 600)  # a slow machine must not expire connections
+    monkeypatch.setattr("sluicegate.outbound.endpoint.IDLE_SEC_MAX", 600)  # a slow machine must not expire connections
     with RecordingServer() as running:
         threading.Thread(target=running.serve_forever, args=(0.02,)).start()
         yield running

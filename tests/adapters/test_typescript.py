@@ -251,3 +251,17 @@ def test_a_run_that_is_cancelled_or_closed_withdraws_its_jobs(chat: Chat) -> Non
         process.terminate()
         assert chat.state(job_id) == "withdrawn"
     assert chat.state(chat.run(chat.pay, waitSec=0, closes=True)[0].split()[-1]) == "withdrawn"
+
+
+def test_a_local_gate_is_reached_without_the_programs_proxy(folder: Path, api_tenant: ApiTenant) -> None:
+    """Node.js applies a proxy through the global dispatcher of `fetch` and the global agent, so neither may be used."""
+    program = """
+        import http from "node:http";
+        import { Client } from "sluicegate";
+        const refuse = () => process.exit(7);
+        globalThis[Symbol.for("undici.globalDispatcher.1")] = { dispatch: refuse };
+        http.globalAgent.addRequest = refuse;
+        await new Client().tools();
+    """
+    command = ["node", "--input-type=module", "--eval", program]
+    subprocess.run(command, cwd=folder, env=os.environ | api_tenant.environment, check=True, timeout=60)

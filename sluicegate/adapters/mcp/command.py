@@ -27,7 +27,6 @@ from string import Template
 from typing import Any, Final
 
 from sluicegate.adapters.client import WAIT_SEC, AsyncClient
-from sluicegate.adapters.endpoint import parse_url
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.mcp.claims import ClaimStore
 from sluicegate.adapters.mcp.jobs import ToolJobs
@@ -36,6 +35,7 @@ from sluicegate.adapters.mcp.proxy import Proxy
 from sluicegate.adapters.mcp.remote import HttpServer
 from sluicegate.adapters.mcp.server import RESPONSE_TIMEOUT_SEC, Server, StdioServer
 from sluicegate.files.names import RESERVED_SERVERS, RESULT_TOOL, to_topic_segment
+from sluicegate.outbound.endpoint import parse_url
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.text.urls import mask_url
 

@@ -26,7 +26,6 @@ from urllib.parse import SplitResult, unquote, urljoin, urlsplit
 import httpx2
 
 from sluicegate.adapters.client import new_id
-from sluicegate.adapters.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, parse_url
 from sluicegate.adapters.mcp.messages import (
     MESSAGE_BYTES_MAX,
     VERSION,
@@ -38,6 +37,7 @@ from sluicegate.adapters.mcp.messages import (
     parse_json,
 )
 from sluicegate.adapters.mcp.server import END_SEC_MAX, RESPONSE_TIMEOUT_SEC, NewSession, NoAnswer, Server
+from sluicegate.outbound.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, parse_url
 
 CONNECT_SEC_MAX: Final = 10.0
 RETRY_DELAY_SEC: Final = 1.0

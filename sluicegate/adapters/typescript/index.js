@@ -1,12 +1,16 @@
 // The client of Sluicegate's agent API; index.d.ts documents it. It is JavaScript, so that installing needs no build.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import http from "node:http";
+import https from "node:https";
+import { text as readText } from "node:stream/consumers";
 
 import { fromJson, restore, toJson } from "./values.js";
 
 const WAIT_SEC = 30;
 const POLL_SEC_MAX = 50;
 const ANSWER_SEC_MAX = 15; // how much longer than its `wait_sec` a request may take
+const IDLE_MS_MAX = 4000; // how long an unused connection is kept; the agent API closes its own later
 const PAUSE_SEC_MAX = 2;
 const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
 const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
@@ -217,11 +221,23 @@ const foldersOf = ({ workspace, cwd, more_folders } = {}) =>
   [workspace, cwd, more_folders].every((value) => value === undefined) ? undefined : { workspace, cwd, more_folders };
 const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
+const LOCAL_HOST = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/;
+const directAgents = new Map();
+
+// With NODE_USE_ENV_PROXY or a global dispatcher, `fetch` would send the token for a local gate to a proxy.
+async function fetchWithoutProxy(url, { method, headers, body, signal }) {
+  const protocol = new URL(url).protocol === "https:" ? https : http;
+  if (!directAgents.has(protocol)) directAgents.set(protocol, new protocol.Agent({ keepAlive: true, timeout: IDLE_MS_MAX }));
+  const options = { method, headers, signal, agent: directAgents.get(protocol) };
+  const answer = await new Promise((resolve, reject) => protocol.request(url, options, resolve).on("error", reject).end(body));
+  return new Response((await readText(answer)) || null, { status: answer.statusCode, headers: answer.headers });
+}
+
 // One try. It gives the answer, or why and when to try again, or throws the agent API's refusal.
 async function exchange(url, request) {
   let response, answer;
   try {
-    response = await fetch(url, request);
+    response = await (LOCAL_HOST.test(new URL(url).hostname) ? fetchWithoutProxy : fetch)(url, request);
     answer = await (response.headers.get("Content-Type")?.includes("json") ? response.json() : response.text());
   } catch (error) {
     const reason = `${error?.cause?.message || error?.message}; check SLUICEGATE_URL, and that \`sluicegate up\` runs`;

@@ -337,11 +337,14 @@ def _fetch_health(state: ProcessState, host: str) -> dict[str, Any]:
     import httpx2
 
     from sluicegate.infra.supervisor import build_health_url
+    from sluicegate.outbound.client import create_client
 
     if state.health_port is None:
         return {}
-    try:  # loopback never goes through a proxy
-        response = httpx2.get(build_health_url(state.health_port, host), timeout=HEALTH_SEC_MAX, trust_env=False)
+    try:
+        # `host` can be any address of this machine. The endpoint has no TLS, so no certificates are loaded.
+        with create_client(verify=False, uses_proxy=False) as client:
+            response = client.get(build_health_url(state.health_port, host), timeout=HEALTH_SEC_MAX)
         return dict(response.json())
     except (httpx2.HTTPError, ValueError):
         return {}

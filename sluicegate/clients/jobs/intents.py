@@ -169,6 +169,7 @@ def fit_session(session: Session) -> Session:
     folders = tuple(folder for folder in session.run_folders if folder.isprintable())
     more = [path for path in session.more_folders if path.isprintable() and len(path) <= FOLDER_CHARS_MAX]
     kept["more_folders"] = tuple(more[:MORE_FOLDERS_MAX])
+    kept["hook_files"] = tuple(path for path in session.hook_files if path.isprintable())
     return Session(request=shorten_request(session.request), run_folders=folders, **kept)
 
 

@@ -18,6 +18,7 @@ from contextlib import suppress
 from itertools import takewhile
 from pathlib import Path
 from typing import Any, Final
+from urllib.parse import unquote
 
 from sluicegate.adapters.client import Client
 from sluicegate.adapters.lifecycle import JobRequest
@@ -48,6 +49,7 @@ from sluicegate.coding_agents.claude_code.sandbox_settings import (
 from sluicegate.coding_agents.claude_code.secrets_search import look_up_in_git
 from sluicegate.coding_agents.claude_code.settings_file import load_settings
 from sluicegate.coding_agents.common.install import get_own_file, is_checkout
+from sluicegate.coding_agents.common.shell_functions import find_hook_files
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.errors import BadInput
 
@@ -143,6 +145,7 @@ def build_shared_entries(terms: dict[str, Any], checkouts: Mapping[Path, Project
         later = [] if (folder / ".env").exists() else [".env"]
         hidden += [quote_path(folder / name) for name in (*later, *secrets.hidden)]
     read_only = [*terms["run_folders"], *OWN_FOLDERS, *_list_own_code(), *_list_anchored(terms["read_only"])]
+    read_only += [path for path in unquote(find_hook_files()).splitlines() if not path.endswith("/.git")]
     existing = [path for path in read_only if Path(path).expanduser().exists()]
     sandbox = {
         "filesystem": {"denyRead": hidden, "denyWrite": existing},

@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from typing import Final, NamedTuple
 
 from sluicegate.coding_agents.common import own_gate
+from sluicegate.coding_agents.common.shell_functions import FUNCTIONS
 
 PATH: Final = "/v1/hooks/claude-code/"
 SCRIPT_NAME: Final = "sluicegate.sh"
@@ -59,7 +60,7 @@ each_project() {
 
 event=$1 start=${CLAUDE_PROJECT_DIR:-$PWD} checkout= has_moved= users_path=$PATH
 PATH=/usr/bin:/bin:$PATH  # the agent can write to folders such as .venv/bin
-
+@FUNCTIONS@
 block() {
   printf 'Sluicegate: %s\n' "$1" >&2
   case $event in Stop | SessionEnd) exit 1 ;; esac  # exit code 2 would force the model to continue
@@ -195,9 +196,12 @@ forward() {
   use_own_gate "$3"
   # For the mod, which then sends its own request.
   [ "$event" = Locate ] && printf '%s\n' "$3@PATH@" "$6" "$SLUICEGATE_TOKEN" && exit 0
+  hook_files=
+  [ "$event" = PreToolUse ] && find_hook_files
+  bypass_proxy_if_local "$3"
   # The token is not an argument, because every user of the machine can read those.
   answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${7:+--cacert "$7"} \
-    --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \
+    -H "Sluicegate-Hook-Files: $hook_files" -H Expect: -H 'Content-Type: application/json' \
     -H "Sluicegate-Defer: $SLUICEGATE_DEFER $CLAUDE_CODE_ENTRYPOINT" -H "Sluicegate-Wait-Sec: $4" \
     -H "Sluicegate-Enforces: $5" -H "Sluicegate-Workspace: $6" -H "Sluicegate-Folders: $SLUICEGATE_FOLDERS" \
     -H @/dev/fd/3 --data-binary @- "$3@PATH@$event" 3<<END
@@ -292,7 +296,7 @@ def render_script(projects: Iterable[Project], timeout_sec: float) -> str:
     script = script.replace("@MOD@", MOD_FILE).replace("@MOD_NOT_RUNNING@", MOD_NOT_RUNNING)
     script = script.replace("@OWN@", own_gate.FOLDER).replace("@TOKEN@", own_gate.TOKEN_FILE)
     script = script.replace("@NEW_SETTINGS@", _NEW_SETTINGS).replace("@CHECK_SETTINGS@", _CHECK_SETTINGS)
-    script = script.replace("@START@", own_gate.START_SCRIPT)
+    script = script.replace("@START@", own_gate.START_SCRIPT).replace("@FUNCTIONS@", FUNCTIONS)
     script = script.replace("@WRITABLE@", " ".join(WRITABLE).replace("~", '"$home"'))
     script = script.replace("@SWITCHES@", ",".join(f"${name}" for name in CONTEXT_SWITCHES))
     return script.replace("@PROJECTS@", "\n".join(_ENTRY + shlex.join(project) for project in projects))

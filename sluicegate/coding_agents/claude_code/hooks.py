@@ -165,6 +165,7 @@ async def pre_tool_use(ctx: RequestContext, event: ToolEvent) -> HookAnswer:
     spaces between. With `Sluicegate-Defer: 1 sdk-cli` a call that waits is deferred at once. Never send that from a
     terminal session, which would run the call. `Sluicegate-Workspace` is the project's folder, percent-encoded.
     `Sluicegate-Folders` has the further folders of the workspace in the same form, with spaces between.
+    `Sluicegate-Hook-Files` has the real paths of linked files that hold hooks, as percent-encoded lines.
 
     Where the policy lets the user confirm and Claude Code shows prompts, the answer is `ask`. If you enforce
     `confined`, the answer changes a shell command's arguments so that it runs inside or outside the sandbox.

@@ -41,6 +41,7 @@ from sluicegate.coding_agents.claude_code.settings_file import (
 )
 from sluicegate.coding_agents.common.agent import FileEdit
 from sluicegate.coding_agents.common.install import Installer, is_checkout, remove_empty_folders, write_file
+from sluicegate.coding_agents.common.shell_functions import find_hook_files
 from sluicegate.schemas.errors import BadInput
 
 __all__ = ["EVENTS", "PATH", "build_hook", "install", "read_projects", "remove", "write_hooks"]
@@ -352,6 +353,11 @@ def _install_in_file(url: str, args: argparse.Namespace) -> list[str]:
         hook["headers"]["Sluicegate-Mod"] = ",".join(f"${name}" for name in variables)
         hook["allowedEnvVars"] += variables
     about_mod = _write_settings_file(args.settings, hooks)
+    # These hooks run no script that could look for links, so the paths are those that exist after the installation.
+    is_linked = args.settings.is_symlink() or args.settings.parent.is_symlink()
+    if hook_files := find_hook_files(*([args.settings] if is_linked else [])):
+        hooks["PreToolUse"]["headers"]["Sluicegate-Hook-Files"] = hook_files
+        write_hooks(args.settings, hooks)
     lines = [f"wrote the hooks to {args.settings}", about_mod]
     lines.append(f"the workspace is {workspace or 'the folder in which you start Claude Code'}")
     if workspace is not None:

@@ -44,6 +44,7 @@ const LEAVING_REASON = "Run outside of the sandbox";
 const LET_OUT_MAX = 1000;
 const GUARD_RULE = "Bash(printenv SANDBOX_RUNTIME)";
 const FILE_TOOLS = ["Read", "Write", "Edit", "MultiEdit", "NotebookEdit", "Grep", "Glob"];
+const LOCAL_URL = /^https?:\/\/(((?:[^/]+\.)?localhost|127(?:\.\d+){3}|\[::1\])(?::\d+)?)\//i;
 const UNRESOLVED_PATH = "This call has not run. Give an absolute path that does not lead through a broken symlink.";
 const COMMAND_TOOLS = ["Bash", "Monitor"];
 const NAMED_FILES_MAX = 5;
@@ -70,6 +71,8 @@ let foldersChangedAtMs;
 // The folders in the project's own settings files when the session started, and those from `/add-dir` since then.
 let projectFoldersAtStart;
 const foldersFromCommand = new Set();
+// What the user must do if the mod cannot keep its requests away from their proxy.
+let proxyAdvice = "";
 
 // Returns the hooks for a prompt in the settings of one source, or of all sources.
 async function readPromptHooks($, source) {
@@ -105,10 +108,32 @@ async function runScript($, hook, eventName, input) {
   return result.stdout;
 }
 
+// Unlike a hook's request, a mod's request goes to the proxy even if it is for this machine, and ours have the token.
+// This throws in an organisation, which does not let a user's mod change NO_PROXY. The request must then not be sent.
+async function bypassProxyIfLocal($, url) {
+  const [, address, host] = LOCAL_URL.exec(url) ?? [];
+  if (!address) return;
+  const [lower, upper, ...proxies] = await Promise.all([
+    ...[$.env.get("no_proxy"), $.env.get("NO_PROXY"), $.env.get("http_proxy"), $.env.get("HTTP_PROXY")],
+    ...[$.env.get("https_proxy"), $.env.get("HTTPS_PROXY"), $.env.get("all_proxy"), $.env.get("ALL_PROXY")],
+  ]);
+  const exempt = lower || upper || "";
+  const isExempt = exempt === "*" || exempt.split(/[,\s]+/).some((entry) => entry === host || entry === address);
+  if (isExempt || !proxies.some(Boolean)) return;
+  try {
+    await $.env.set("no_proxy", [exempt, address].filter(Boolean).join(","));
+    await $.env.set("NO_PROXY", [upper || lower, address].filter(Boolean).join(","));
+  } catch (error) {
+    proxyAdvice = ` You have a proxy, so first add ${host} to NO_PROXY and no_proxy, and restart Claude Code.`;
+    throw error;
+  }
+}
+
 async function post($, url, workspace, body, scriptsToken) {
   const token = scriptsToken || (await $.env.get("SLUICEGATE_TOKEN"));
   const headers = { Authorization: `Bearer ${token}`, "Content-Type": "application/json" };
   if (workspace) headers["Sluicegate-Workspace"] = workspace;
+  await bypassProxyIfLocal($, url);
   const response = await $.http.fetch(url, { method: "POST", headers, body });
   if (!response.ok || JSON.parse(response.text).continue !== true) {
     throw new Error(`the agent API answered with status ${response.status}`);
@@ -277,7 +302,7 @@ async function findNewContext($, agentId) {
   const messages = await $.session.messages({ as: "api", agentId });
   // The agents of a `Workflow` cannot be read. A draft lets that tool wait for a person, because it is not reviewed.
   if (!Array.isArray(messages)) return [];
-  const isAnswer = ({ role, content }) => role === "assistant" && content[0]?.text !== UNREVIEWED_CONTEXT;
+  const isAnswer = ({ role, content }) => role === "assistant" && !content[0]?.text?.startsWith(UNREVIEWED_CONTEXT);
   const newMessages = messages.slice(messages.findLastIndex(isAnswer) + 1).filter(({ role }) => role !== "assistant");
   const texts = newMessages.flatMap(({ content }) => content.flatMap(findUnreviewedTexts));
   if (texts.length === 0) return [];
@@ -499,7 +524,7 @@ export function register(on) {
   }).catch(async function* ($, step, next) {
     if (next.called) return yield* next(step);
     $.ui.log(`The context could not be reviewed: ${next.error.message}`);
-    return yield* endTurn(step, UNREVIEWED_CONTEXT);
+    return yield* endTurn(step, UNREVIEWED_CONTEXT + proxyAdvice);
   });
 
   on("tool.call", { tool: FILE_TOOLS }, async ($, call, next) => next(await withRealPath($, call))).catch(

@@ -16,6 +16,8 @@ class CommonOptions(BaseModel):
     enforces: str = Field(default="", alias="sluicegate-enforces")
     workspace: str = Field(default="", alias="sluicegate-workspace")
     """Percent-encoded."""
+    hook_files: str = Field(default="", alias="sluicegate-hook-files")
+    """The paths for `Session.hook_files`, as percent-encoded lines."""
 
 
 class EventOptions(CommonOptions):

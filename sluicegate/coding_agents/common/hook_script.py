@@ -14,6 +14,8 @@ import shlex
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from sluicegate.coding_agents.common.shell_functions import FUNCTIONS
+
 PATH: Final = "/v1/hooks/"
 TIMEOUT_SEC: Final = 59
 """How long the script waits for the agent API."""
@@ -49,7 +51,7 @@ _TEMPLATE: Final = r"""#!/bin/sh
 url=@URL@
 ca_file=@CA_FILE@
 PATH=/usr/bin:/bin:$PATH  # the agent can write to folders such as .venv/bin
-
+@FUNCTIONS@
 workspace=$3
 case $workspace in *[!A-Za-z0-9/._-]*)
   workspace=$(printf %s "$workspace" | od -An -v -tx1 | tr -s ' \n' '%%')
@@ -62,9 +64,12 @@ if [ -f "${0%/*}/start.sh" ]; then
   /bin/sh "${0%/*}/start.sh" "$url" $start_sec </dev/null >/dev/null 2>&1 || exit 1
 fi
 
+hook_files=
+[ "$1" = event ] && find_hook_files
+bypass_proxy_if_local "$url"
 # The token is not an argument, because every user of the machine can read those.
 answer=$(curl -q --silent --show-error --fail --globoff --max-time @TIMEOUT@ ${ca_file:+--cacert "$ca_file"} \
-  --noproxy "localhost,127.0.0.1,::1,${no_proxy:-$NO_PROXY}" -H Expect: -H 'Content-Type: application/json' \
+  -H "Sluicegate-Hook-Files: $hook_files" -H Expect: -H 'Content-Type: application/json' \
   -H "@${0%.sh}.headers" -H "Sluicegate-Agent: @NAME@" -H "Sluicegate-Event: $2" -H "Sluicegate-Workspace: $workspace" \
   --data-binary @- "$url@PATH@$1") || exit 1
 
@@ -79,6 +84,7 @@ printf '%s\n' "${answer%?}"
 def render_script(name: str, title: str, connection: Connection) -> str:
     """Return the script for one agent. It reads the file of `render_headers`, whose name ends in `.headers`."""
     values = {
+        "FUNCTIONS": FUNCTIONS,
         "NAME": name,
         "TITLE": title,
         "PATH": PATH,

@@ -20,6 +20,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import quote, unquote
 
+import msgspec
 from pydantic import BaseModel, ValidationError
 
 from sluicegate.api.calls.lifecycle import Series
@@ -183,6 +184,7 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
     call_hash = hash_call(ctx, call, topic, json.loads(payload.content))
     if (started := jobs.find_by_claim(claim, f"{call.prefix}{call_hash[:16]}-")) is not None:  # killed, then resumed
         return JobStatus(job_id=started.job_id, state="unknown", done=True, message=MESSAGES["unknown"])
+    hook_files = unquote(parse_options(ctx, CommonOptions).hook_files).splitlines()
     has_folders = partial(ctx.catalogue.has_same_folders, topic, call.session)
     expected = Call(topic, lambda granted: hash_call(ctx, call, topic, granted) == call_hash, has_folders)
     series = Series(
@@ -198,7 +200,7 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
         risk_tags=[*call.risk_tags, *[LEAVING_TAG] * asks_to_leave_sandbox(call.tool, call.arguments)],
         correlation_id="/".join(filter(None, (call.conversation_id, call.subagent_id))),
         conversation_id=call.conversation_id,
-        session=call.session,
+        session=msgspec.structs.replace(call.session, hook_files=tuple(hook_files)),
         user_can_confirm=call.can_prompt,
     )
     while True:  # retry if an identical call won the race; the request's timeout bounds the loop

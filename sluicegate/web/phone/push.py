@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 import httpx2
 import jwt
 
+from sluicegate.outbound.client import create_client
 from sluicegate.policies.people.offers import list_claimable
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web.access.accounts import OIDC_BINDING
@@ -98,7 +99,8 @@ class Pusher:
         authorization = f"vapid t={jwt.encode(claims, devices.key, 'ES256')}, k={devices.public_key}"
         headers = {"Authorization": authorization, "TTL": str(TTL_SEC), "Urgency": "high", "Topic": "requests"}
         try:
-            response = httpx2.post(device.endpoint, headers=headers, timeout=SEND_SEC_MAX)
+            with create_client() as client:
+                response = client.post(device.endpoint, headers=headers, timeout=SEND_SEC_MAX)
         except (httpx2.HTTPError, httpx2.InvalidURL) as error:
             log.warning(
                 "the push service `%s` does not answer (%s); check the firewall", url.netloc, type(error).__name__

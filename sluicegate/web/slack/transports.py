@@ -19,11 +19,11 @@ from typing import TYPE_CHECKING, Any, Final
 from slack_sdk import WebClient
 from slack_sdk.errors import SlackApiError, SlackClientError
 from slack_sdk.signature import SignatureVerifier
-from slack_sdk.socket_mode.builtin import SocketModeClient
 from slack_sdk.socket_mode.client import BaseSocketModeClient
 from slack_sdk.socket_mode.request import SocketModeRequest
 from slack_sdk.socket_mode.response import SocketModeResponse
 
+from sluicegate.outbound.libraries import create_slack_client, create_slack_socket
 from sluicegate.processors.notify.settings_file import SlackEntry
 from sluicegate.web.site.app_state import SlackReply
 from sluicegate.web.slack.interactions import SlackInteractions
@@ -51,7 +51,7 @@ class SocketListener:
 
     def __init__(self, app_token: str, client: WebClient, interactions: SlackInteractions) -> None:
         self._interactions, self._stopped = interactions, threading.Event()
-        self._socket = SocketModeClient(app_token, web_client=client, logger=_SDK_LOG, concurrency=1)
+        self._socket = create_slack_socket(app_token, client, logger=_SDK_LOG, concurrency=1)
         self._socket.socket_mode_request_listeners.append(self._on_request)
         self._thread = threading.Thread(target=self._connect, name="slack-connect", daemon=True)
         self._thread.start()
@@ -122,7 +122,7 @@ def start_slack(
     Raises BadInput if a secret cannot be read.
     """
     token, url = slack.token.read("the token of Slack"), f"{slack.url.rstrip('/')}/"
-    client = WebClient(token, base_url=url, timeout=SLACK_SEC_MAX, logger=_SDK_LOG)
+    client = create_slack_client(token, url, timeout=SLACK_SEC_MAX, logger=_SDK_LOG)
     interactions = SlackInteractions(client, policy, reviewer_for, list_earlier_calls)
     stack.callback(interactions.close)
     if slack.app_token is not None:

@@ -17,6 +17,7 @@ from urllib.request import getproxies, proxy_bypass
 
 import httpx2
 
+from sluicegate.outbound.proxies import is_local_url
 from sluicegate.schemas.errors import BadInput
 
 REQUEST_ERRORS: Final = (httpx2.RequestError, ssl.SSLError)
@@ -52,7 +53,7 @@ def _find_proxy(address: SplitResult) -> httpx2.Proxy | None:
     """Return the proxy that `HTTP_PROXY`, `HTTPS_PROXY`, `ALL_PROXY` and `NO_PROXY` choose. Raises BadInput."""
     host = address.hostname or ""
     # A request to this machine may carry a token without TLS, so it never goes to a proxy, whatever NO_PROXY says.
-    if is_loopback(host) or re.fullmatch(r"0\.0\.0\.0|(.+\.)?localhost\.?", host):
+    if is_local_url(address.geturl()):
         return None
 
     proxies = getproxies()
