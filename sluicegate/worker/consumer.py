@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Final
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.errors import Unavailable, Undecodable
+from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
 from sluicegate.schemas.events import Grant, GrantWithdrawn
 from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS, OutputRecord
@@ -108,7 +108,7 @@ class GrantConsumer:
         self._partition_states: dict[int, PartitionState] = {}
         self._partition_count = 0
         self._had_capacity_at = 0.0
-        self._paused = self._was_assigned = False
+        self._paused = self._was_assigned = self._is_closing = False
         self._scanner: WithdrawalScanner | None = None
         self._was_reassigned = False
         self._had_backlog_at = 0.0
@@ -122,6 +122,21 @@ class GrantConsumer:
         return self._was_assigned
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        """Take over partitions, and leave any error for `poll` to raise.
+
+        A callback must not raise. confluent-kafka would go on to its next callback with the exception still set, which
+        ends in a SystemError. `close` also runs this callback if an assignment is pending, as it is after a freeze.
+        """
+        if self._is_closing:
+            return
+        try:
+            self._take_over(consumer, partitions)
+        except KafkaException as error:
+            self._errors.failure = translate_error(error.args[0], self._user, f"read `{self._topic}`")
+        except SluicegateError as error:
+            self._errors.failure = error
+
+    def _take_over(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         # Do not call `list_topics` here. It clears confluent-kafka's state of the current poll, and the next callback
         # in the same poll, even one for a log line, then aborts the process.
         committed = consumer.committed(partitions, timeout=OUTAGE_SEC_MAX) if partitions else []
@@ -282,5 +297,6 @@ class GrantConsumer:
 
     def close(self) -> None:
         """Close the consumer. A static member keeps its partitions until its session ends."""
+        self._is_closing = True
         self._close_scanner()
         self._consumer.close()

@@ -50,6 +50,7 @@ def test_a_full_worker_reads_on_after_its_partitions_were_taken_from_it(
         grants.poll(0.1)
         grants._on_assign(consumer, places)
         read(grants, lambda: len(grants.waiting) == WAITING_MAX)
+    grants._on_assign(consumer, places)  # closing can deliver an assignment, when Kafka can no longer be asked
 
 
 def test_a_worker_starts_after_kafka_has_deleted_its_last_grants(tenant: TenantFactory) -> None:
