@@ -43,9 +43,15 @@ def admin_settings(module_tenant: TenantFactory) -> Settings:
     return module_tenant(["bot"], [AGENT_POOL], partitions=1)
 
 
+@pytest.fixture(scope="module")
+def keys_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The tests share one tenant, so they must share its keys."""
+    return tmp_path_factory.mktemp("keys")
+
+
 @pytest.fixture
 def tenant_settings(
-    admin_settings: Settings, broker: RunningBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    admin_settings: Settings, keys_dir: Path, broker: RunningBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> Settings:
     """The same tenant without the admin's password, also for commands."""
     given = {
@@ -59,6 +65,7 @@ def tenant_settings(
     settings = Settings()
     known = load_logins(admin_settings.logins_path)
     save_logins(settings.logins_path, {login: known[login] for login in known if login not in SUPER_USERS})
+    (settings.run_dir / "keys").symlink_to(keys_dir)
     return settings
 
 
