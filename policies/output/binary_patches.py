@@ -14,7 +14,7 @@ from sluicegate.policies.output.wrapped import has_fixed_format_value
 from sluicegate.policies.parsing.work import spend
 
 _HEADING: Final = b"\nGIT binary patch\n"
-_HUNK: Final = re.compile(rb"(\n(?:literal|delta) [0-9]+\n)((?:[\w!#$%&()*+;<=>?@^`{|}~-]{6,66}(?:\n|(?=\x00)|\Z))++)")
+_HUNK: Final = re.compile(rb"(\n(?:literal|delta) [0-9]+\n)((?>[\w!#$%&()*+;<=>?@^`{|}~-]{6,66}(?:\n|(?=\x00)|\Z))++)")
 _LINE_LENGTHS: Final = {
     letter.encode(): 1 + 5 * ((size + 3) // 4) for size, letter in enumerate(ascii_uppercase + ascii_lowercase, 1)
 }
