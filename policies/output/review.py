@@ -216,8 +216,7 @@ class _OutputReviewer:
         # A removed list entry was scanned as an empty one. Scan the document once more as it will be returned.
         reparsed = self._parse(redacted_json)
         walker = self._walk_keys(reparsed)
-        is_scanned = reparsed == document and not walker.foreign_tenant_findings
-        if walker.removals or (not is_scanned and self._find_violations(reparsed, walker.foreign_tenant_findings)):
+        if walker.removals or self._find_violations(reparsed, walker.foreign_tenant_findings):
             raise _Unreviewable(NOT_CLEAN)
         outcome = self._build_review(self._list_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))

@@ -4,7 +4,7 @@ No list of formats is complete, and a password in an unlisted format would be re
 the program `shopctl`:
 
     >>> command = b"shopctl login ann 'q7#<Vb$x(2;k'"
-    >>> [command[start:end] for start, end in find_unnamed_passwords(Layer(command))]
+    >>> [command[start:end] for start, end in find_unnamed_passwords(Layer(command), build_word_cache())]
     [b'q7#<Vb$x(2;k']
 
 This module needs no knowledge of the format. `randomness` picks the most random part of each word and measures the

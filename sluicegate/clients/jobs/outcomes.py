@@ -329,7 +329,7 @@ class JobFold:
             self._refuse_withdrawal(event.cause, NOT_WITHDRAWN, event.reason)
         else:
             self._submissions.setdefault(event.submission_seq, Submission()).apply(event)
-            if isinstance(event, (Decision, Held, Compared, Repeated)) and self._is_own(event.cause):
+            if isinstance(event, (Decision, Held, Compared, Repeated, Closed)) and self._is_own(event.cause):
                 self._own_seq = event.submission_seq
                 if isinstance(event, Repeated):
                     self._repeated = event
