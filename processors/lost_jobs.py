@@ -4,6 +4,8 @@ Nothing runs without a grant, and the gate's state has an entry for each recent 
 that the gate has kept as evidence. It has the jobs that were open, or that ended after the log's last result:
 
     support/refund-17 (last known state: succeeded)
+
+The names also go into the log, because an agent that retries may submit a job whose intent was lost.
 """
 
 from __future__ import annotations
@@ -18,8 +20,10 @@ import msgspec
 from sluicegate.files.atomic import write_atomically
 from sluicegate.processors.gate.state import JobEntry, entry_name, get_job_state
 from sluicegate.streams.contract.topics import RESULTS
+from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.engines.quix import parse_state_entry
 from sluicegate.streams.kafka.client import Tail
+from sluicegate.streams.losses.check import report_jobs
 from sluicegate.streams.losses.evidence import get_evidence_folder
 from sluicegate.streams.losses.step_states import open_partitions
 from sluicegate.text.safe_text import escape_line
@@ -37,22 +41,27 @@ _NOT_RUN: Final = ("denied", "expired", "withdrawn", "lapsed")
 
 
 def write_job_list(settings: Settings, instance: str, loss: Loss, window_sec: int) -> None:
-    """Write `jobs.INSTANCE.txt` beside the evidence of this gate, unless it exists. Raises Unavailable or OSError.
+    """Report the jobs, and write `jobs.INSTANCE.txt` beside this gate's evidence. Do nothing if that file exists.
 
     ``window_sec`` is the idempotency window. An entry says when that window ends, and so when its job has ended.
+    Raises Unavailable or OSError.
     """
     folder = get_evidence_folder(settings, loss)
     state, file = folder / "state" / "gate" / instance, folder / f"jobs.{instance}.txt"
     if file.exists() or not state.exists():
         return
     lines: set[str] = set()
+    scopes: set[str] = set()
     for partition, store in open_partitions(state):
         known_until_ms = _fetch_last_result_ms(settings, partition, loss)
         try:
-            lines.update(_describe_jobs(store, known_until_ms + window_sec * 1000))
+            for scope, job in _find_jobs(store, known_until_ms + window_sec * 1000):
+                scopes.add(scope)
+                lines.add(f"{escape_line(scope.removeprefix('job:'), 600)} (last known state: {get_job_state(job)})\n")
         except Exception:  # RocksDB raises plain exceptions, and damaged evidence must not stop the gate
             log.exception("the old state of partition %d cannot be read", partition)
             lines.add(f"(further jobs of partition {partition}, whose state is damaged)\n")
+    report_jobs(settings, sorted(scopes))
     write_atomically(file, "".join(sorted(lines)).encode())
     log.error("the jobs that may have run are listed in `%s` (%d in all)", file, len(lines))
 
@@ -65,7 +74,7 @@ def _fetch_last_result_ms(settings: Settings, partition: int, loss: Loss) -> int
         return next((records[0].timestamp_ms for records in tail.read_backwards(place, end) if records), 0)
 
 
-def _describe_jobs(store: Rdict, forgotten_after_ms: int) -> Iterator[str]:
+def _find_jobs(store: Rdict, forgotten_after_ms: int) -> Iterator[tuple[str, JobEntry]]:
     for key, value in store.items():
         assert isinstance(key, bytes)
         agent, name, content = parse_state_entry(key, value)
@@ -73,5 +82,4 @@ def _describe_jobs(store: Rdict, forgotten_after_ms: int) -> Iterator[str]:
             continue
         job = msgspec.msgpack.decode(content, type=JobEntry)
         if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in _NOT_RUN):
-            job_name = escape_line(f"{agent.decode(errors='replace')}/{name.removeprefix(_JOB_PREFIX)}", 600)
-            yield f"{job_name} (last known state: {get_job_state(job)})\n"
+            yield format_job_scope(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX)), job

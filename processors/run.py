@@ -339,6 +339,7 @@ def start_step(service: RunningService) -> None:
         from sluicegate.processors.lost_jobs import write_job_list
 
         write_job_list(settings, service.instance, state.loss, state.settings.idempotency_window_sec)
+        control.reader.refresh()  # the first intent must be compared with that list
     WATCHDOG.watch(lambda: step.timer.measure_sec(otherwise=engine.iteration_sec))
     service.announce(status)
     service.listen_for_stop(engine.stop)

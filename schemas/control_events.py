@@ -58,6 +58,7 @@ class Command(Event, kw_only=True):
     previous: Annotated[str | None, "for activate: name of the policy snapshot that was active before"] = None
     difference: Annotated[list[str], "for activate: what changes in the policy, in words"] = []
     ref: Annotated[str | None, "for sign_off: id of the activate command that is agreed to"] = None
+    jobs: Annotated[list[str], "for records_lost: jobs that may have run, as `job:AGENT/ID`; adds to a report"] = []
     until_ms: Annotated[int | None, "for break_glass: when emergency access ends, ms since the epoch"] = None
     level: Annotated[int | None, "for set_level: the autonomy level"] = None
     epoch: Annotated[int | None, "for epoch and reveal: number of the period of sampled audits"] = None

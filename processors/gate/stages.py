@@ -41,6 +41,7 @@ from sluicegate.processors.gate.state import (
     hold_job,
     judged_tags,
     mark_closed,
+    may_have_run_unrecorded,
     save_job,
     submitted_hash,
     to_canonical_json,
@@ -262,6 +263,9 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     if ctx.control.policy.get_agent(intent.agent_id) is None:
         # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
         close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
+        return True
+    if may_have_run_unrecorded(ctx, intent, job):  # another gate may have listed it while it was held
+        close_job(ctx, intent, job, "withdrawn", None, "gate")
         return True
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
     revocation = ctx.control.state.find_revocation(

@@ -51,6 +51,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import REQUESTS
+from sluicegate.streams.control.scopes import format_job_scope
 
 OVERDUE_RETENTION_MS: Final = LATE_REPORT_MS_MAX + 3_600_000
 """How long the entry of an unreported job is kept. This is longer than `outputs` accepts a late report."""
@@ -486,6 +487,14 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
     save_job(ctx, intent.job_id, job)
 
 
+def may_have_run_unrecorded(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+    """Return whether the log has lost records that may have run this job, or an earlier submission of it."""
+    loss = ctx.control.state.loss
+    return loss is not None and (
+        job.control_offset < loss.offset or loss.lists(format_job_scope(intent.agent_id, intent.job_id), ctx.at_ms)
+    )
+
+
 def close_job(
     ctx: GateContext,
     intent: Intent,
@@ -501,8 +510,7 @@ def close_job(
     If an attempt or a part of the log was lost, the job may have taken effect, so its outcome is then `unknown`.
     ``is_refused`` says that the last attempt failed before it started.
     """
-    loss = ctx.control.state.loss
-    if loss is not None and job.control_offset < loss.offset and outcome not in ("succeeded", "failed", "unknown"):
+    if may_have_run_unrecorded(ctx, intent, job) and outcome not in ("succeeded", "failed", "unknown"):
         outcome, reason, by = "unknown", "the log has lost records, so this job may have run", BY_LOST_RECORDS
     if job.attempt.lost and outcome not in ("succeeded", "failed", "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"

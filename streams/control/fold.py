@@ -62,6 +62,7 @@ from sluicegate.streams.control.scopes import (
     compact_revocations,
     find_erase_scope_fault,
     find_scope_fault,
+    hash_job_scope,
     prune_stops,
 )
 from sluicegate.streams.control.state import (
@@ -475,8 +476,12 @@ def _advance_time(state: ControlState, record: Record) -> ControlState:
     proposed = state.proposed
     if proposed is not None and at_ms - proposed.appended_at_ms > PROPOSAL_MS_MAX:
         proposed = None
+    loss = state.loss
+    if loss is not None and loss.jobs and not loss.remembers_jobs(at_ms):
+        loss = msgspec.structs.replace(loss, jobs=frozenset())
     return msgspec.structs.replace(
         state,
+        loss=loss,
         offset=record.offset,
         at_ms=at_ms,
         stops=prune_stops(state.stops, at_ms),
@@ -543,18 +548,26 @@ def _accept(state: ControlState, command_id: str, code: str | None = None, **cha
 
 def _apply_loss(state: ControlState, record: Record, event: Command) -> ControlState:
     """Pause and revoke everything, because the lost records may have used or ended any grant, approval or permit."""
-    if state.loss is not None and not state.loss.is_resumed:  # another process has reported the same loss
-        return _accept(state, event.command_id)
+    known = state.loss
+    jobs = (known.jobs if known else frozenset()).union(map(hash_job_scope, event.jobs))
+    if known is not None and (event.jobs or not known.is_resumed):  # another report of the same loss
+        return _accept(state, event.command_id, loss=_update_loss(state, known, jobs=jobs))
     fields = (event.command_id, EVERYTHING, record.offset, record.timestamp_ms, event.by)
     revocation = Revocation(*fields, "the log has lost records")
     return _accept(
         state,
         event.command_id,
-        loss=Loss(*fields, event.reason),
+        loss=Loss(*fields, event.reason, jobs=jobs),
         pauses=tuple(sorted({*state.pauses, EVERYTHING})),
         revocations=compact_revocations((*state.revocations, revocation), state.at_ms),
         break_glass_accesses=(),
     )
+
+
+def _update_loss(state: ControlState, loss: Loss, **changes: Any) -> Loss:
+    """Change a loss, and remember its jobs for a whole idempotency window from now."""
+    forget_at_ms = state.at_ms + state.settings.idempotency_window_sec * 1000
+    return msgspec.structs.replace(loss, forget_jobs_at_ms=forget_at_ms, **changes)
 
 
 def _apply_scoped_command(state: ControlState, record: Record, event: Command) -> ControlState:
@@ -578,8 +591,8 @@ def _apply_scoped_command(state: ControlState, record: Record, event: Command) -
         )
     elif event.kind == "resume":
         changes["pauses"] = tuple(scope for scope in state.pauses if scope != event.scope)
-        if event.scope == EVERYTHING and state.loss is not None:
-            changes["loss"] = msgspec.structs.replace(state.loss, is_resumed=True)
+        if event.scope == EVERYTHING and state.loss is not None and not state.loss.is_resumed:
+            changes["loss"] = _update_loss(state, state.loss, is_resumed=True)
         if event.scope.startswith("agent:"):
             resumed = state.resumed_agents | {event.scope.removeprefix("agent:"): record.offset}
             changes["resumed_agents"] = dict(sorted(resumed.items(), key=lambda pair: pair[1])[-RESUMED_AGENTS_MAX:])

@@ -9,6 +9,7 @@ A scope says which jobs a command applies to: `everything`, `agent:ID`, `topic:G
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Collection
 from fnmatch import fnmatchcase
 from typing import Final
@@ -56,6 +57,18 @@ class Loss(ScopedCommand, frozen=True):
     """A report that the log has lost records. Any job from before it may have run, whatever the log says."""
 
     is_resumed: bool = False
+    jobs: frozenset[int] = frozenset()
+    """`hash_job_scope` of each job that may have run according to a gate's old state, though the log may lack it."""
+    forget_jobs_at_ms: int = 0
+    """When the ids of these jobs become free: one idempotency window after the resume or the last list."""
+
+    def remembers_jobs(self, at_ms: int) -> bool:
+        """Return whether ``jobs`` still applies at this time."""
+        return not self.is_resumed or at_ms < self.forget_jobs_at_ms
+
+    def lists(self, job_scope: str, at_ms: int) -> bool:
+        """Return whether a job with this id must not start, because it may have run."""
+        return self.remembers_jobs(at_ms) and hash_job_scope(job_scope) in self.jobs
 
 
 class BreakGlass(msgspec.Struct, frozen=True):
@@ -73,6 +86,11 @@ class BreakGlass(msgspec.Struct, frozen=True):
 def format_job_scope(agent_id: str, job_id: str) -> str:
     """The scope of one job. Agents choose job ids, so two agents may use the same one."""
     return f"job:{agent_id}/{job_id}"
+
+
+def hash_job_scope(job_scope: str) -> int:
+    """Shorten a job's scope to 64 bits, because every process keeps `Loss.jobs` in memory."""
+    return int.from_bytes(hashlib.sha256(job_scope.encode()).digest()[:8])
 
 
 def is_covered(scope: str, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> bool:

@@ -56,6 +56,8 @@ log = logging.getLogger(__name__)
 CONFIRM_SEC: Final = 1.0
 """A loss must show twice, this far apart, because a leader that has just been replaced can report an old end."""
 RETRY_SEC: Final = 10.0
+JOBS_PER_REPORT: Final = 500
+"""So many names of the greatest length still fit into one record."""
 HOW_TO_CONTINUE: Final = (
     "check the jobs that may have run, repeat any lost pauses, revocations and policy changes, and then run "
     "`sluicegate control resume everything`; see docs/operations/lost-records.md"
@@ -129,6 +131,13 @@ def is_outdated(settings: Settings, login: str, copy: Copy) -> bool:
 def report_first_loss(settings: Settings, login: str, reason: str) -> None:
     """Report a loss unless the log records one, for evidence that stays ahead for good. Raises Unavailable."""
     _ensure_reported(settings, login, [Finding(Copy("", 0, {}), reason)])
+
+
+def report_jobs(settings: Settings, job_scopes: Sequence[str]) -> None:
+    """Add jobs that may have run to the latest loss, so that no gate starts them again. Raises Unavailable."""
+    codec = Codec(get_registry(settings.registry_url))
+    for start in range(0, len(job_scopes), JOBS_PER_REPORT):
+        _send_report(settings, codec, "gate", "these jobs may have run", job_scopes[start : start + JOBS_PER_REPORT])
 
 
 def find_ahead(settings: Settings, login: str, copies: Sequence[Copy]) -> list[Finding]:
@@ -209,7 +218,7 @@ def _ensure_reported(settings: Settings, login: str, ahead: Sequence[Finding]) -
     return reported
 
 
-def _send_report(settings: Settings, codec: Codec, login: str, reason: str) -> None:
+def _send_report(settings: Settings, codec: Codec, login: str, reason: str, jobs: Sequence[str] = ()) -> None:
     """Write `records_lost` if this host may. In the tenant's own run folder, oversight's key signs for any process."""
     reporter = OVERSIGHT if settings.enrolment is None else login
     if reporter not in LOSS_REPORTERS:
@@ -217,7 +226,9 @@ def _send_report(settings: Settings, codec: Codec, login: str, reason: str) -> N
     try:
         signer, command_id = load_service_signer(settings, reporter), f"command-{uuid.uuid4().hex}"
         by = strip_member(signer.key_id)
-        command = Command(command_id=command_id, kind="records_lost", scope=EVERYTHING, reason=reason, by=by)
+        command = Command(
+            command_id=command_id, kind="records_lost", scope=EVERYTHING, reason=reason, by=by, jobs=list(jobs)
+        )
         with closing(Publisher(settings, reporter)) as publisher:
             publisher.publish_signed(signer, codec, COMMANDS, EVERYTHING.encode(), command, command_id)
     except (BadInput, LoginRefused, NotPermitted) as error:

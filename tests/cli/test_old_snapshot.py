@@ -81,6 +81,7 @@ def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path) -
         outcome = agent.resume(payment.handle).result(WAIT_SEC)
         assert isinstance(outcome, Outcome)
         assert outcome.outcome == "unknown"
+        agent.submit("job.bank.read", {}, job_id="forgotten").result(WAIT_SEC)  # a retry, which must not run
         after.result(WAIT_SEC)
         run(tmp_path, "archive", "--check")
         assert "the log lost records before" in run(tmp_path, "verify", "--clickhouse")

@@ -139,6 +139,9 @@ def test_the_gates_state_reveals_the_loss_and_the_jobs_that_may_have_run(setting
     write_job_list(settings, "0", loss, 0)
     listed = (get_evidence_folder(settings, loss) / "jobs.0.txt").read_text()
     assert listed == "bot/pay-succeeded (last known state: succeeded)\n"
+    loss = read_control_state(settings).loss
+    assert loss is not None
+    assert [loss.lists(f"job:bot/pay-{outcome}", now_ms()) for outcome in ("succeeded", "denied")] == [True, False]
 
 
 def test_reading_an_old_state_does_not_make_it_look_recent(tmp_path: Path) -> None:

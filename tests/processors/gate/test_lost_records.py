@@ -6,8 +6,10 @@ import pytest
 
 from sluicegate.cli.audit.verify import _print_report
 from sluicegate.cli.output import Output
+from sluicegate.clients.jobs.outcomes import Handle, JobFold, Outcome
 from sluicegate.processors.verify.report import TreeReport, VerifyReport
 from sluicegate.schemas.events import Closed
+from sluicegate.streams.contract.step_settings import StepSettings
 from tests.support.policies.control import files
 from tests.support.worlds.tree_world import SignedLog
 from tests.support.worlds.world import World, agent_key
@@ -41,6 +43,33 @@ def test_every_open_job_ends_as_unknown_and_new_jobs_wait_for_the_resume() -> No
     report, signed = world.verify(), SignedLog(world)
     assert (report.faults, report.lost_at_ms > 0) == ([], True)
     assert [fault for job_id in earlier for fault in signed.check(job_id).faults] == []
+
+
+def test_a_listed_job_does_not_run_when_it_is_submitted_again() -> None:
+    """Its intent was lost, so only the list from a gate's old state knows its id. The list expires like other ids."""
+    world, window_sec = World(files()), StepSettings().idempotency_window_sec
+    world.command("records_lost", "everything")
+    world.submit("early", "job.crm.list")
+    world.command("records_lost", "everything", jobs=["job:deployer/early", "job:deployer/old", "job:other/new"])
+    world.command("resume", "everything")
+    world.command("records_lost", "everything", jobs=["job:deployer/late"])  # a gate that starts late pauses nothing
+    world.submit("new", "job.crm.list")
+    world.submit("late", "job.crm.list")
+    retry = world.log.records("job.intents")[-1]
+    world.advance(60)
+    ends = {closed.job_id: closed for closed in world.events("job.decisions", Closed)}
+    assert {job_id: closed.outcome for job_id, closed in ends.items()} == {"early": "unknown", "late": "unknown"}
+    assert [len(world.grants(job_id)) for job_id in ("early", "late", "new")] == [0, 0, 1]
+    assert [fault for job_id in ends for fault in SignedLog(world).check(job_id).faults] == []
+
+    client = JobFold(Handle.of_job("deployer", "late").at(retry.partition, retry.offset))
+    client.apply(ends["late"])
+    assert isinstance(client.outcome, Outcome)
+
+    world.advance(window_sec)
+    world.submit("old", "job.crm.list")
+    assert len(world.grants("old")) == 1
+    assert world.verify().faults == []
 
 
 @pytest.mark.parametrize(
