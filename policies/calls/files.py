@@ -41,6 +41,7 @@ from sluicegate.policies.calls.reach import (
 from sluicegate.policies.documents.calls import FilePatterns
 from sluicegate.policies.parsing.normal_forms import find_home, fold_path, is_under, normalize_path
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.parsing.work import spend
 from sluicegate.schemas.session import HOOK_FILES_MAX, MORE_FOLDERS_MAX
 
 Access = Literal["read", "glob", "search", "write", "write_tree", "delete", "delete_tree", "run"]
@@ -191,6 +192,7 @@ class _Patterns:
 
     def _match_names(self, path: str, *, expands: bool) -> bool:
         names = path.split("/")
+        spend(len(names) * len(self._names) * (5 if expands else 2))
         for globs in self._names:
             starts = range(len(names) - len(globs) + 1)
             is_anchored = globs[0].pattern == ""

@@ -417,7 +417,8 @@ class InvocationReader(WordReader):
         """Record the effect `gate_settings` for a command such as `git stash` in the repository that has the hooks."""
         if not self._place.hook_files or match.effect == "read" or not _REPLACES_WORK_TREE.match(match.name):
             return
-        if any(folder is None or self._place.shares_repository_with_hooks(folder) for folder in context.folders):
+        folders = sorted(context.folders, key=str)
+        if any(folder is None or self._place.shares_repository_with_hooks(folder) for folder in folders):
             self.add("gate_settings", whole, match.name)
 
     def _list_known_scopes(self, match: Invocation, words: Sequence[Value], context: Context) -> ScopeNames:

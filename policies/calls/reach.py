@@ -32,6 +32,7 @@ from typing import Final, NamedTuple
 
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN
 from sluicegate.policies.parsing.normal_forms import HOME, fold_path, fold_text, normalize_path
+from sluicegate.policies.parsing.work import spend
 
 ANY_DEPTH: Final = "**"
 """As a name in a path: any number of folders, as `find` walks them."""
@@ -229,7 +230,7 @@ class RunFolder:
 
     def __init__(self, path: str) -> None:
         self.path = path
-        self._spellings = [_split(spelling) for spelling in {fold_text(path), fold_path(path)}]
+        self._spellings = [_split(spelling) for spelling in _list_spellings(path)]
 
     def may_contain(self, path: str) -> bool:
         """Return whether a path in normal form can be this folder, or a file in it that may hold a secret."""
@@ -267,7 +268,7 @@ class RunFolder:
 
     def _iter_depths(self, path: str) -> Iterator[tuple[int, Sequence[str]]]:
         """Yield the depths from `_match_names` for all spellings of a path and this folder, with the folder's names."""
-        for spelling in {fold_text(path), fold_path(path)}:
+        for spelling in _list_spellings(path):
             for names in self._spellings:
                 yield from ((depth, names) for depth in _match_names(_split(spelling), names))
 
@@ -286,7 +287,13 @@ def find_run_folders(
     return [RunFolder(path) for path in dict.fromkeys(map(normalize_path, paths)) if path and path != "/"]
 
 
+def _list_spellings(path: str) -> list[str]:
+    """Return the folded forms of a path. Their order is fixed, so that every process counts the same work."""
+    return sorted({fold_text(path), fold_path(path)})
+
+
 def _split(path: str) -> list[str]:
+    spend(2 + len(path) // 50)
     return [name for name in path.split("/") if name]
 
 
@@ -304,6 +311,7 @@ def _is_source(glob: str) -> bool:
 
 def _may_fit(pattern: str, name: str) -> bool:
     """Return whether a name fits a pattern. Programs read brackets in different ways, so they count as any text."""
+    spend(5 + (len(pattern) + len(name)) // 10)
     return len(pattern) > PATTERN_CHARS_MAX or fnmatchcase(name, _BRACKETS.sub("*", pattern).replace(SAFE_WORD, "*"))
 
 
@@ -338,6 +346,7 @@ def _match_names(patterns: Sequence[str], names: Sequence[str]) -> set[int]:
     for index, pattern in enumerate(patterns):
         if not depths:
             break
+        spend(1 + len(depths))
         if pattern == ANY_DEPTH:
             depths = set(range(min(depths), inside + 1))
         elif pattern == ANY_VISIBLE_DEPTH:

@@ -281,8 +281,8 @@ class WordReader:
             self.add("gate_settings", value)
 
     def _resolve_known(self, text: str, folders: Folders) -> list[str]:
-        """Return the paths that a word may name, without the unknown ones."""
-        return [path for path in self.resolve(text, folders) if path]
+        """Return the paths that a word may name, without the unknown ones, in the same order in every process."""
+        return sorted(path for path in self.resolve(text, folders) if path)
 
     def check_variable(self, name: str, value: Value, folders: Folders | None) -> None:
         """Check an assignment, which can change what later programs do, as `LD_PRELOAD=x.so` does.
@@ -409,7 +409,7 @@ class WordReader:
             return not self._knowledge.files.is_disposable(destination, self._place)
 
         access: Access
-        if all(map(keeps_source, destinations)):
+        if all(map(keeps_source, sorted(destinations, key=str))):
             access = "write"
         elif is_file:
             access = "delete"

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from sluicegate.policies.calls import shell_syntax
+from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.parsing.work import Budget, OverBudget
 from tests.support.effort import scale_tries
 from tests.support.generators.costly_inputs import FILES, generate_inputs, measure_step_sec
@@ -41,6 +42,13 @@ def test_ordinary_text_of_that_size_fits() -> None:
     """Otherwise every file that an agent reads would wait for a reader."""
     with Budget():
         assert review((ROOT / "LICENSE").read_text() * 3) == "ALLOW"
+
+
+def test_wildcards_against_deep_folders_exceed_the_budget() -> None:
+    """An agent chooses both, and the work is their product. One such command kept the gate busy for over 4 s."""
+    place = make_place("/srv/shop", None, hook_files=[f"/folder{number}" * 60 for number in range(16)])
+    with pytest.raises(OverBudget), Budget():
+        any(place.holds_hooks(f"/**/{'*/' * 50}x{number}") for number in range(20))
 
 
 def test_a_binary_diff_passes_but_hides_no_secret(tmp_path: Path) -> None:
