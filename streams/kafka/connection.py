@@ -62,15 +62,17 @@ def await_broker(connection: Mapping[str, str], wait_sec: float = BROKER_WAIT_SE
         return
     errors: list[KafkaError] = []
     client = AdminClient({**connection, "error_cb": errors.append}, logger=LOGGER)
-    deadline = Deadline(wait_sec)
+    deadline, attempt_sec = Deadline(wait_sec), _ATTEMPT_SEC
     while True:
         try:
-            if len(client.list_topics(timeout=_ATTEMPT_SEC).brokers) > 1:
+            if len(client.list_topics(timeout=attempt_sec).brokers) > 1:
                 _clusters.add(login[0])
             _accepted_at[login] = time.monotonic()
             return
         except KafkaException as exc:
             last_error = exc.args[0].str()
+            if exc.args[0].code() == KafkaError._TIMED_OUT:
+                attempt_sec = min(2 * attempt_sec, max(_ATTEMPT_SEC, wait_sec / 4))  # a slow broker gets more time
         client.poll(0)
         for error in errors:
             if is_login_refused(error):

@@ -116,7 +116,8 @@ def test_event_loops_in_several_threads_share_a_client_but_no_connection(server:
 
 FORKING_PROGRAM = """
 import os, sys
-from sluicegate.adapters import Client, endpoint
+from sluicegate.adapters import Client
+from sluicegate.outbound import endpoint
 
 endpoint.IDLE_SEC_MAX = 600
 client = Client(sys.argv[1], "token", retry_sec=0)
