@@ -342,16 +342,18 @@ def test_actions_are_listed_as_tools(api_tenant: ApiTenant) -> None:
     assert ("job.worker.*", "worker") in [(pattern["topic"], pattern["run_by"]) for pattern in actual["patterns"]]
 
 
-@pytest.mark.usefixtures("as_operator")
 def test_an_expensive_payload_and_output_are_read_outside_the_steps(api_tenant: ApiTenant, job: str) -> None:
     """The next test shows that `verify` recomputes both."""
     assert submit(api_tenant.http, job, "job.plain.read", payload=[0] * 60_000, wait_sec=50)["state"] == "permitted"
-    status = post(api_tenant.http, job, "output", output=[REDACTED, *[0] * 60_000], wait_sec=50)
+    api_tenant.http.post(f"/v1/jobs/{job}/output", json={"output": [REDACTED, *[0] * 60_000]}).raise_for_status()
+    until(lambda: state(api_tenant.http, job) == "succeeded")
+    status = api_tenant.http.get(f"/v1/jobs/{job}").json()
     assert (status["state"], status["output"][0]) == ("succeeded", "[REDACTED]")
     for step in ("gate", "outputs"):
         assert "is read outside the step" in (api_tenant.settings.run_dir / "logs" / f"{step}.0.log").read_text()
 
 
+@pytest.mark.usefixtures("as_operator")
 def test_the_log_of_these_tests_verifies() -> None:
     """Jobs through the agent API are in the log like any other."""
     assert run(["verify"]) == 0
