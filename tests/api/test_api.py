@@ -344,10 +344,15 @@ def test_actions_are_listed_as_tools(api_tenant: ApiTenant) -> None:
 
 def test_an_expensive_payload_and_output_are_read_outside_the_steps(api_tenant: ApiTenant, job: str) -> None:
     """The next test shows that `verify` recomputes both."""
-    assert submit(api_tenant.http, job, "job.plain.read", payload=[0] * 60_000, wait_sec=50)["state"] == "permitted"
-    api_tenant.http.post(f"/v1/jobs/{job}/output", json={"output": [REDACTED, *[0] * 60_000]}).raise_for_status()
-    until(lambda: state(api_tenant.http, job) == "succeeded")
-    status = api_tenant.http.get(f"/v1/jobs/{job}").json()
+
+    def send(path: str, **body: Any) -> Any:
+        """Return None if a step needs more than ten seconds. The API then asks its caller to repeat the call."""
+        answer = api_tenant.http.post(path, json={**body, "wait_sec": 50})
+        return None if answer.status_code == 503 else answer.raise_for_status().json()
+
+    status = until(lambda: send("/v1/jobs", job_id=job, topic="job.plain.read", payload=[0] * 60_000))
+    assert status["state"] == "permitted"
+    status = until(lambda: send(f"/v1/jobs/{job}/output", output=[REDACTED, *[0] * 60_000]))
     assert (status["state"], status["output"][0]) == ("succeeded", "[REDACTED]")
     for step in ("gate", "outputs"):
         assert "is read outside the step" in (api_tenant.settings.run_dir / "logs" / f"{step}.0.log").read_text()
