@@ -30,7 +30,6 @@ from typing import Any, Final, Generic, NamedTuple, Protocol, TypeVar
 
 import msgspec
 from confluent_kafka import (
-    OFFSET_BEGINNING,
     Consumer,
     KafkaError,
     Message,
@@ -64,7 +63,7 @@ SAVE_EVERY_SEC: Final = 10.0
 _POLL_SEC: Final = 0.02
 _IDLE_SEC_MAX: Final = 0.5
 _FIRST_FETCH_WAIT_MS: Final = 150
-"""The fetch wait during the first read. It is short, because a topic that misses a fetch waits until the fetch ends."""
+"""The fetch wait while catching up. It is short, because a topic that misses a fetch waits until the fetch ends."""
 OLD_REFUSALS_MAX: Final = 10_000
 """The most refusals that a reader acknowledges for commands that were written before it started."""
 _BATCH_RECORDS: Final = 500
@@ -275,8 +274,13 @@ class ControlReader(Generic[S]):
                 self._check_beginnings(consumer)
                 self._handle_messages(consumer, messages)
                 now = _clock()
-                if self._is_stuck(now, has_messages=bool(messages)) or (now >= quiet_at and not self._pending_commands):
-                    consumer, quiet_at = self._reopen_for_quiet(consumer), math.inf
+                is_behind = bool(self._pending_commands) or self._behind_since < math.inf
+                if self._is_stuck(now, has_messages=bool(messages)):
+                    # With long fetches, the new consumer could count as stuck before it had read anything.
+                    consumer = self._replace_consumer(consumer, _FIRST_FETCH_WAIT_MS)
+                    quiet_at = now + QUIET_AFTER_SEC
+                elif now >= quiet_at and not is_behind:
+                    consumer, quiet_at = self._replace_consumer(consumer, self._quiet_wait_ms), math.inf
                 if self._pending_commands:
                     self._fold_pending()
                 if not self._caught_up:
@@ -338,9 +342,8 @@ class ControlReader(Generic[S]):
             self._behind_since = math.inf
         return is_stuck
 
-    def _reopen_for_quiet(self, consumer: Consumer) -> Consumer:
-        """Replace the consumer with one whose fetches wait longer. Such a wait would have slowed the first read."""
-        replacement = self._create_consumer(self._quiet_wait_ms)
+    def _replace_consumer(self, consumer: Consumer, fetch_wait_ms: int) -> Consumer:
+        replacement = self._create_consumer(fetch_wait_ms)
         consumer.close()
         return replacement
 
@@ -461,9 +464,8 @@ class ControlReader(Generic[S]):
         for record in self._pending_commands:
             offsets[record.topic] = max(offsets[record.topic], record.offset + 1)
         names = {name: to_kafka_name(self._config.tenant, name) for name in offsets}
-        consumer.assign(
-            [TopicPartition(names[name], 0, offset or OFFSET_BEGINNING) for name, offset in offsets.items()]
-        )
+        # With OFFSET_BEGINNING instead of 0, a topic would need one more request, and would miss the first fetch.
+        consumer.assign([TopicPartition(names[name], 0, offset) for name, offset in offsets.items()])
         return consumer
 
     def _build_consumer_config(self) -> dict[str, Any]:

@@ -115,6 +115,27 @@ def test_quiet_topics_stay_fresh(reader: Make) -> None:
     assert control_reader.age_ms < 500
 
 
+@pytest.mark.smoke
+def test_a_reader_that_is_behind_does_not_replace_its_consumer_forever(
+    kafka_tenant: KafkaTenant, reader: Make, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The second command of a tenant arrived while the reader changed to long fetches, and was never read."""
+    create, created = ControlReader._create_consumer, []
+
+    def create_after_a_command(self: ControlReader[State], fetch_wait_ms: int) -> Consumer:
+        if len(created) == 1:
+            _command(kafka_tenant, "pause")
+        created.append(fetch_wait_ms)
+        return create(self, fetch_wait_ms)
+
+    monkeypatch.setattr(ControlReader, "_create_consumer", create_after_a_command)
+    _command(kafka_tenant, "v1", SNAPSHOTS)
+    _command(kafka_tenant, "activate v1")
+    control_reader = reader()
+    until(lambda: len(created) > 1)
+    assert control_reader.refresh() == ("v1", "activate v1", "pause")
+
+
 def test_a_command_applies_within_the_control_age(kafka_tenant: KafkaTenant, reader: Make) -> None:
     """A call to `current` made more than the control age after a command includes that command."""
     control_reader = reader(age_ms_max=5_000)
