@@ -23,7 +23,7 @@ from typing import Annotated, Any, Final, Literal
 from pydantic import Field, ValidationError, ValidationInfo, field_validator
 from pydantic_settings import BaseSettings, NoDecode, PydanticBaseSettingsSource, SettingsConfigDict
 
-from sluicegate.files.faults import suggest
+from sluicegate.files.faults import find_nearest, suggest
 from sluicegate.files.local_paths import to_local_path
 from sluicegate.files.reading import read_source
 from sluicegate.schemas.errors import BadInput, Unavailable
@@ -425,13 +425,14 @@ class Settings(BaseSettings):
             ) from None
 
     def check_combinations(self) -> None:
-        """Check that no setting is without effect because of another one.
+        """Check that no setting is without effect, because of another one or because its variable is misspelt.
 
         Only commands that start something call this, so that such a mistake cannot prevent an emergency stop.
 
         Raises:
-            BadInput: A setting needs another one.
+            BadInput: A setting needs another one, or an environment variable has almost the name of a setting.
         """
+        _check_variable_names()
         own_kafka = not self.embedded, "your own Kafka in `bootstrap`"
         requirements = {
             "security_protocol": own_kafka,
@@ -472,6 +473,16 @@ class Settings(BaseSettings):
             name: getattr(self, name) for name in StepSettings.__struct_fields__ if name in type(self).model_fields
         }
         return StepSettings(**values, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
+
+
+def _check_variable_names() -> None:
+    """Raise BadInput for a misspelt variable. Other unknown ones pass, because clients and Kubernetes set some."""
+    for variable, value in os.environ.items():
+        name = variable.removeprefix(PREFIX).lower()
+        if not variable.startswith(PREFIX) or name in Settings.model_fields or value.startswith("tcp://"):
+            continue
+        if meant := find_nearest(name, Settings.model_fields, cutoff=0.85):
+            raise BadInput(f"the variable `{variable}` is not a setting; did you mean `{PREFIX}{meant.upper()}`?")
 
 
 def find_run_dir() -> Path:

@@ -36,12 +36,12 @@ from sluicegate.processors.gate.state import (
     GateContext,
     JobEntry,
     PermitOffer,
+    close_if_records_lost,
     close_job,
     get_submission_ids,
     hold_job,
     judged_tags,
     mark_closed,
-    may_have_run_unrecorded,
     save_job,
     submitted_hash,
     to_canonical_json,
@@ -264,8 +264,7 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
         # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
         close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
         return True
-    if may_have_run_unrecorded(ctx, intent, job):  # another gate may have listed it while it was held
-        close_job(ctx, intent, job, "withdrawn", None, "gate")
+    if close_if_records_lost(ctx, intent, job):  # another gate may have listed it while it was held
         return True
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
     revocation = ctx.control.state.find_revocation(

@@ -67,6 +67,7 @@ WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
 NO_CONSTRAINTS: Final = "{}"
 LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
+_LOST_RECORDS_REASON: Final = "the log has lost records, so this job may have run"
 BY_LOST_RECORDS: Final = "lost-records"
 """The `by` of a job that ends as `unknown` because it was open when the log lost records."""
 
@@ -487,12 +488,20 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
     save_job(ctx, intent.job_id, job)
 
 
-def may_have_run_unrecorded(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+def _may_have_run_unrecorded(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Return whether the log has lost records that may have run this job, or an earlier submission of it."""
     loss = ctx.control.state.loss
     return loss is not None and (
         job.control_offset < loss.offset or loss.lists(format_job_scope(intent.agent_id, intent.job_id), ctx.at_ms)
     )
+
+
+def close_if_records_lost(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+    """Close the job if lost records may have run it. Return whether it was closed."""
+    if not _may_have_run_unrecorded(ctx, intent, job):
+        return False
+    close_job(ctx, intent, job, "unknown", _LOST_RECORDS_REASON, BY_LOST_RECORDS)
+    return True
 
 
 def close_job(
@@ -510,8 +519,8 @@ def close_job(
     If an attempt or a part of the log was lost, the job may have taken effect, so its outcome is then `unknown`.
     ``is_refused`` says that the last attempt failed before it started.
     """
-    if may_have_run_unrecorded(ctx, intent, job) and outcome not in ("succeeded", "failed", "unknown"):
-        outcome, reason, by = "unknown", "the log has lost records, so this job may have run", BY_LOST_RECORDS
+    if _may_have_run_unrecorded(ctx, intent, job) and outcome not in ("succeeded", "failed", "unknown"):
+        outcome, reason, by = "unknown", _LOST_RECORDS_REASON, BY_LOST_RECORDS
     if job.attempt.lost and outcome not in ("succeeded", "failed", "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
         outcome = "unknown"

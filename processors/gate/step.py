@@ -65,6 +65,7 @@ from sluicegate.processors.gate.state import (
     GateContext,
     GateState,
     JobEntry,
+    close_if_records_lost,
     close_job,
     create_job,
     decode_intent,
@@ -72,7 +73,6 @@ from sluicegate.processors.gate.state import (
     journal_repeat,
     load_job,
     mark_in_flight,
-    may_have_run_unrecorded,
     save_job,
     timer_name,
 )
@@ -194,10 +194,8 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     loss = ctx.control.state.loss
     if loss is not None and ctx.record.timestamp_ms < loss.appended_at_ms:
         job.control_offset = loss.offset - 1  # the lost records may have judged and run it
-    if may_have_run_unrecorded(ctx, intent, job):
-        close_job(ctx, intent, job, "withdrawn", None, "gate")
-        return
-    decide(ctx, content, job)
+    if not close_if_records_lost(ctx, intent, job):
+        decide(ctx, content, job)
 
 
 def _is_harmless_retry(intent: Intent, existing: JobEntry, code: str) -> bool:

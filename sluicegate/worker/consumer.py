@@ -64,6 +64,12 @@ SCANNER_IDLE_SEC_MAX: Final = 30.0
 """How long after its last backlog a worker keeps the scanner, whose start delays jobs by a moment."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
+_FENCED_TEXT: Final = KafkaError(KafkaError.FENCED_INSTANCE_ID).str()
+"""librdkafka gives all fatal errors the same code, so only the text tells them apart."""
+
+
+class MemberFenced(ProducerFenced):
+    """Kafka has given this worker's place in its consumer group to another connection with the same name."""
 
 
 class LeftGroup(Unavailable):
@@ -235,8 +241,8 @@ class GrantConsumer:
             kafka_error = message.error()
             if kafka_error is None:
                 self._add_message(message)
-            elif kafka_error.code() == KafkaError.FENCED_INSTANCE_ID:
-                raise ProducerFenced(
+            elif _FENCED_TEXT in kafka_error.str():
+                raise MemberFenced(
                     f"another worker uses the name `{self._member}` now; give each worker a different `instance`"
                 )
             elif kafka_error.code() == KafkaError._MAX_POLL_EXCEEDED:

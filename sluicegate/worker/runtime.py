@@ -24,6 +24,7 @@ namespaces are available, it cannot see the run folder either. What it prints is
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections import ChainMap, OrderedDict, defaultdict
@@ -47,7 +48,7 @@ from sluicegate.schemas.events import Grant
 from sluicegate.schemas.ids import AGENT_WITHDREW
 from sluicegate.streams.contract.engine import ABORTING_SEC_MAX, ControlSource, OutputRecord
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import STARTS, to_kafka_name
+from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
@@ -59,7 +60,7 @@ from sluicegate.streams.losses.check import check_before_start
 from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.worker.attempts import Attempt, build_heartbeats
-from sluicegate.worker.consumer import GrantConsumer, LeftGroup
+from sluicegate.worker.consumer import GrantConsumer, LeftGroup, MemberFenced
 from sluicegate.worker.handler.call import CallMessage, Handler
 from sluicegate.worker.handler.capabilities import build_manifest
 from sluicegate.worker.handler.sandbox import Isolation
@@ -92,6 +93,8 @@ PUBLISH_SEC_MAX: Final = 2.0
 STOP_SEC_MAX: Final = 30.0
 """How long a stopping worker waits for its running jobs."""
 
+FENCED_AGAIN_SEC: Final = 60.0
+"""A worker that loses its name twice within this time ends. A single time may be the result of an outage."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _NOT_ISOLATED: Final = (
     "worker %s does not isolate its handlers (%s): they can read its keys and get around `network_allowlist`; "
@@ -175,12 +178,13 @@ class Worker:
         self._finished = ResultQueue()
         self._outbox = Outbox()
         self._start_offsets: OffsetFile | None = None
-        """Remembers where the last starts are in the log, so that their loss is noticed. It is set on connecting."""
+        """Remembers the offsets of the last starts and positions, so that their loss is noticed."""
         self._seen_grant_ids: OrderedDict[str, None] = OrderedDict()
         self._lease_sec = settings.attempt_lease_sec  # until the control state sets another
         self._stopping, self._ready = threading.Event(), threading.Event()
         self._health = WorkerHealth(settings, self.worker_id, self.jobs_max, self._stopping)
         self._freezes = FreezeDetector(clock_ms)
+        self._fenced_at = -math.inf
         self._thread: threading.Thread | None = None
         self._aborted_since: float | None = None
         self.failure: BaseException | None = None
@@ -301,6 +305,9 @@ class Worker:
         # If the error is real, it comes again.
         if self._freezes.was_just_frozen():
             return True
+        if isinstance(error, MemberFenced):
+            fenced_before, self._fenced_at = self._fenced_at, time.monotonic()
+            return self._fenced_at - fenced_before > FENCED_AGAIN_SEC
         return isinstance(error, (*TRANSIENT_ERRORS, IndeterminateCommit)) and not isinstance(error, ProducerFenced)
 
     def _connect_and_run(self) -> None:
@@ -468,13 +475,14 @@ class Worker:
             return
         started_at = time.monotonic()
         positions, offsets = grants.build_commit(taken)
-        published = self._outbox.commit(transactor, [*outputs, *positions], offsets, grants.get_group_metadata())
+        records = [*outputs, *positions]
+        published = self._outbox.commit(transactor, records, offsets, grants.get_group_metadata())
         grants.mark_taken(taken)
         if not starts:
             return
         if self._start_offsets is not None:
-            written = [published[index] for index, _, _ in starts]
-            self._start_offsets.update({(STARTS, record.partition): record.offset + 1 for record in written})
+            written = zip(records, published, strict=True)
+            self._start_offsets.update({(record.topic, at.partition): at.offset + 1 for record, at in written})
         control = source.current()  # again, because the commit may have waited through a Kafka outage
         self._handlers.end_stopped_processes(control)  # before a new job can continue in one of them
         for index, waiting, start in starts:

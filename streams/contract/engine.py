@@ -134,6 +134,8 @@ class EngineStatus(msgspec.Struct, frozen=True):
     lag_records: dict[str, int] = {}
     held_partitions: int = 0
     """The number of partitions whose next record waits for an encryption key."""
+    reading_partitions: int = 0
+    """The number of partitions in which an agent's inputs wait for a reader process. They do not count as lag."""
 
 
 Step = Callable[[Store, Record, C], Sequence[OutputRecord]]

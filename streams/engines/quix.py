@@ -285,6 +285,7 @@ class QuixEngine(Generic[C]):
             processed_count=self._processed_count,
             commit_count=app.commit_count,
             held_partitions=len(app.held_partitions),
+            reading_partitions=len(app.postponing),
             committed_at_ms=app.committed_at_ms,
             lag_records={
                 f"{self._logical_names[topic]}/{partition}": lag

@@ -62,3 +62,14 @@ def test_nothing_starts_with_a_setting_that_has_no_effect(text: str, capsys: pyt
         result = Cli(capsys)(*command.split())
         assert (result.code, f"setting `{text.partition(':')[0]}`" in result.err) == (2, True)
     assert not Path(".sluicegate").exists()
+
+
+def test_a_misspelt_variable_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Clients have other variables with our prefix, and Kubernetes adds some for each service."""
+    for name in ("TOKEN", "URL", "AS", "CA_FILE", "CONFIG", "KEYS_SERVICE_HOST", "API_SERVICE_PORT"):
+        monkeypatch.setenv(f"SLUICEGATE_{name}", "")
+    monkeypatch.setenv("SLUICEGATE_KEYS_2_PORT", "tcp://10.0.0.1:8443")
+    Settings().check_combinations()
+    monkeypatch.setenv("SLUICEGATE_ARCHIV_DIR", "/backups")
+    with pytest.raises(BadInput, match="did you mean `SLUICEGATE_ARCHIVE_DIR`"):
+        Settings().check_combinations()

@@ -22,9 +22,10 @@ from sluicegate.schemas.payload import unwrap_unencrypted
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.kafka.client import Publisher, build_signed_headers
-from sluicegate.streams.kafka.transact import NothingWritten, Transactor
+from sluicegate.streams.kafka.transact import NothingWritten, ProducerFenced, Transactor
 from sluicegate.streams.keys import folder as keys
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.losses.copies import find_copies
 from sluicegate.streams.settings import Settings
 from sluicegate.worker import consumer, large_grants
 from sluicegate.worker.runtime import Worker
@@ -274,6 +275,32 @@ def test_a_pool_continues_where_it_was_whatever_its_groups_offsets_say(
     events = outputs.read_until(STARTS, lambda read: has("unread", "Started")(read) and has("waiting", "Started")(read))
     second.stop()
     assert (list_grant_event_names(events, "taken"), len(calls.jobs)) == (["Started"], 3)
+
+
+def test_a_worker_remembers_its_pools_position(
+    settings: Settings, gate: RawClient, outputs: RawClient, calls: RecordingHandler
+) -> None:
+    """If Kafka loses both the position and the consumer offset, this copy is ahead, and so pauses the tenant."""
+    gate.grant("taken")
+    worker = worker_of(settings, calls, Control())
+    worker.start()
+    outputs.read_until(BOTH, has("taken", "Output"))
+    worker.stop()
+    topics = {topic for copy in find_copies(settings, "worker.default") for topic, _ in copy.ends}
+    assert to_kafka_name(settings.tenant, "job.taken.default") in topics
+
+
+def test_the_older_of_two_idle_workers_with_one_name_ends(settings: Settings, calls: RecordingHandler) -> None:
+    """Each used to take its displacement for an outage, and to displace the other again."""
+    older, newer = (worker_of(settings, calls, Control()) for _ in range(2))
+    older.start()
+    newer.start()
+    try:
+        until(lambda: older.failure)
+    finally:
+        newer.stop()
+        with pytest.raises(ProducerFenced, match="different `instance`"):
+            older.stop()
 
 
 @pytest.mark.parametrize(("count", "padding"), [(1_000, 0), (20, 5_000)], ids=["many", "large"])

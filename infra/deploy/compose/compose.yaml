@@ -65,9 +65,17 @@ services:
     image: ${KAFKA_IMAGE:-apache/kafka:4.3.1}
     user: "1000:1000"
     entrypoint:
-      - sh
+      - bash
       - -ec
       - |
+        # After a kill, the controller must first fence the old broker by itself. infra/broker.py explains why.
+        if test -d /kafka/data/__cluster_metadata-0 && ! test -e /kafka/data/.kafka_cleanshutdown; then
+          /opt/kafka/bin/kafka-server-start.sh /kafka/controller.properties &
+          timeout 120 bash -c 'until </dev/tcp/kafka/9093; do sleep 1; done' 2>/dev/null
+          sleep 15
+          kill %1
+          wait
+        fi
         test -e /kafka/data/meta.properties || /opt/kafka/bin/kafka-storage.sh @/kafka/format.txt >/dev/null
         sync
         exec /opt/kafka/bin/kafka-server-start.sh /kafka/server.properties

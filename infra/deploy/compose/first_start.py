@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from sluicegate import Settings
 from sluicegate.cli.main import run
 from sluicegate.files.atomic import write_atomically
-from sluicegate.infra.properties import render_format_arguments, render_server_properties
+from sluicegate.infra.properties import render_controller_properties, render_format_arguments, render_server_properties
 from sluicegate.processors.clickhouse.server_plan import plan_server
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.logins import ADMIN, BROKER, CONTROLLER, generate_password, save_logins
@@ -65,11 +65,13 @@ def make_first_secrets() -> None:
         sys.exit("Kafka has data, but the volume `admin` has no keys for it; restore that volume")
     passwords = {user: generate_password() for user in (ADMIN, BROKER, CONTROLLER)}
     dsn = f"http://sluicegate:{generate_password()}@clickhouse:8123"
+    properties = render_server_properties(
+        host="kafka", client_port=9092, controller_port=9093, data_dir="/kafka/data", passwords=passwords
+    )
     files = {
         DATA / "sluicegate.yaml": yaml.safe_dump({**SETTINGS, "clickhouse_dsn": dsn}),
-        KAFKA / "server.properties": render_server_properties(
-            host="kafka", client_port=9092, controller_port=9093, data_dir="/kafka/data", passwords=passwords
-        ),
+        KAFKA / "server.properties": properties,
+        KAFKA / "controller.properties": render_controller_properties(properties),
         KAFKA / "format.txt": render_format_arguments(
             cluster_id=secrets.token_hex(11), properties_path="/kafka/server.properties", passwords=passwords
         ),
