@@ -476,6 +476,14 @@ class AuditStore:
         sql = f"SELECT toUnixTimestamp64Milli(max(measured_at)) FROM `{self.raw_database}`.`{LOG_ENDS}`"
         return int(self._writer.query(sql).result_rows[0][0])
 
+    def list_started_after(self, partition: int, after_ms: int) -> list[tuple[str, str]]:
+        """Return the agent and the id of each job whose start was appended to a partition after this time."""
+        sql = (
+            f"SELECT DISTINCT agent_id, job_id FROM `{self.raw_database}`.started "
+            f"WHERE log_partition = {partition:d} AND toUnixTimestamp64Milli(log_timestamp) > {after_ms:d}"
+        )
+        return [(agent_id, job_id) for agent_id, job_id in self._writer.query(sql).result_rows]
+
     def open_session(self, session: str) -> None:
         """Open an HTTP session with a new id. From now on, an insert succeeds only while that session exists."""
         options: dict[str, str | int] = {"session_id": session, "session_timeout": SESSION_IDLE_SEC_MAX}

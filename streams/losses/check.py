@@ -17,12 +17,13 @@ import logging
 import threading
 import time
 import uuid
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from confluent_kafka import OFFSET_END, TopicPartition
 
+from sluicegate.files.atomic import make_folder, write_atomically
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, LoginRefused, Unavailable
 from sluicegate.schemas.events import Command
@@ -30,7 +31,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import COMMANDS, to_kafka_name
 from sluicegate.streams.control.checkpoint import CheckpointedFold, compute_fingerprint
 from sluicegate.streams.control.members import LOSS_REPORTERS
-from sluicegate.streams.control.scopes import EVERYTHING, Loss
+from sluicegate.streams.control.scopes import EVERYTHING, Loss, format_job_scope
 from sluicegate.streams.kafka.client import (
     BrokerErrors,
     NotPermitted,
@@ -43,7 +44,8 @@ from sluicegate.streams.keys.folder import OVERSIGHT, load_service_signer
 from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.log.reading import check_not_renumbered
 from sluicegate.streams.losses.copies import Copy, find_copies
-from sluicegate.streams.losses.evidence import keep_evidence
+from sluicegate.streams.losses.evidence import ARCHIVE, FOLDER, get_evidence_folder, keep_evidence
+from sluicegate.streams.losses.lost_starts import LostJob, find_archived_starts
 from sluicegate.streams.losses.offset_file import Ends
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -58,6 +60,8 @@ CONFIRM_SEC: Final = 1.0
 RETRY_SEC: Final = 10.0
 JOBS_PER_REPORT: Final = 500
 """So many names of the greatest length still fit into one record."""
+STATE_PREFIX: Final = " (last known state: "
+"""What follows the name of a job in a list of jobs that may have run."""
 HOW_TO_CONTINUE: Final = (
     "check the jobs that may have run, repeat any lost pauses, revocations and policy changes, and then run "
     "`sluicegate control resume everything`; see docs/operations/lost-records.md"
@@ -98,7 +102,7 @@ def check_before_start(
     own = [*states, *find_copies(settings, login, instance)]
     others = [copy for copy in find_copies(settings) if copy not in own] if lets_jobs_run else []
     ahead = find_ahead(settings, login, [*own, *others])
-    if not own and not ahead:
+    if not own and not ahead and not (settings.run_dir / FOLDER).exists():
         return True
     while True:
         try:
@@ -110,6 +114,8 @@ def check_before_start(
                 return False
     if loss is not None:
         keep_evidence(settings, loss, _list_outdated(own, ahead, loss))
+        if login == "projector" and (segments := get_evidence_folder(settings, loss) / ARCHIVE).exists():
+            report_jobs(settings, login, loss, ARCHIVE, find_archived_starts(settings, loss, segments))
         if not loss.is_resumed:
             log.error("%s; %s", describe_loss(loss), HOW_TO_CONTINUE)
     return True
@@ -121,11 +127,11 @@ def pause_if_ahead(settings: Settings, login: str, copies: Sequence[Copy]) -> No
         _ensure_reported(settings, login, ahead)
 
 
-def is_outdated(settings: Settings, login: str, copy: Copy) -> bool:
-    """Like `pause_if_ahead`, but also return whether the copy may contain records from a lost history."""
+def find_loss_in(settings: Settings, login: str, copy: Copy) -> Loss | None:
+    """Like `pause_if_ahead`, but also return the latest loss if the copy may contain lost records."""
     ahead = find_ahead(settings, login, [copy])
     loss = _ensure_reported(settings, login, ahead)
-    return loss is not None and bool(_list_outdated([copy], ahead, loss))
+    return loss if loss is not None and _list_outdated([copy], ahead, loss) else None
 
 
 def report_first_loss(settings: Settings, login: str, reason: str) -> None:
@@ -133,11 +139,32 @@ def report_first_loss(settings: Settings, login: str, reason: str) -> None:
     _ensure_reported(settings, login, [Finding(Copy("", 0, {}), reason)])
 
 
-def report_jobs(settings: Settings, job_scopes: Sequence[str]) -> None:
-    """Add jobs that may have run to the latest loss, so that no gate starts them again. Raises Unavailable."""
-    codec = Codec(get_registry(settings.registry_url))
-    for start in range(0, len(job_scopes), JOBS_PER_REPORT):
-        _send_report(settings, codec, "gate", "these jobs may have run", job_scopes[start : start + JOBS_PER_REPORT])
+def report_jobs(settings: Settings, login: str, loss: Loss, source: str, jobs: Iterable[LostJob]) -> None:
+    """Record jobs that may have run in the log, so that no gate starts them again, and list them for the operator.
+
+    The list is `jobs.SOURCE.txt` in the evidence folder. If it exists, nothing is done, and ``jobs`` is not consumed.
+    Raises Unavailable or OSError.
+    """
+    file = get_evidence_folder(settings, loss) / f"jobs.{source}.txt"
+    if file.exists():
+        return
+    states: dict[str, str] = {}
+    lines: list[str] = []
+    try:
+        for job in jobs:
+            states[format_job_scope(job.agent_id, job.job_id)] = job.state
+    except Unavailable:
+        raise
+    except Exception:  # RocksDB raises plain exceptions, and damaged evidence must not cause a crash loop
+        log.exception("the evidence for `%s` cannot be read", file)
+        lines.append(f"(further jobs, because the evidence for {file.name} is damaged)\n")
+    scopes, codec = sorted(states), Codec(get_registry(settings.registry_url))
+    for start in range(0, len(scopes), JOBS_PER_REPORT):
+        _send_report(settings, codec, login, "these jobs may have run", scopes[start : start + JOBS_PER_REPORT])
+    lines += [f"{escape_line(scope.removeprefix('job:'), 600)}{STATE_PREFIX}{states[scope]})\n" for scope in scopes]
+    make_folder(file.parent)
+    write_atomically(file, "".join(lines).encode())
+    log.error("the jobs that may have run are listed in `%s` (%d in all)", file, len(scopes))
 
 
 def find_ahead(settings: Settings, login: str, copies: Sequence[Copy]) -> list[Finding]:

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FOLDER: Final = "lost-records"
+ARCHIVE: Final = "archive"
 
 
 def get_evidence_folder(settings: Settings, loss: Loss) -> Path:
@@ -44,7 +45,7 @@ def keep_evidence(settings: Settings, loss: Loss, copies: Iterable[Copy]) -> Non
         make_folder(folder)
         if copy.path == settings.archive_path:  # it also has records that are nowhere else, so only its end is moved
             with SegmentArchive.open_for_append(copy.path) as archive:
-                cut_to_log(settings, archive, "projector", folder / "archive")
+                cut_to_log(settings, archive, "projector", folder / ARCHIVE)
         elif not _is_in_use(copy.path):
             _move(copy.path, folder / copy.path.relative_to(settings.run_dir))
             log.warning("%s is from before the log lost records; it is kept in `%s` and rebuilt", copy.name, folder)

@@ -52,7 +52,8 @@ def approve(folder: Path) -> None:
         reviewer.approve(until(reviewer.requests)[0].request_id, "once")
 
 
-def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path) -> None:
+@pytest.mark.parametrize("gone", [(), ("state", "archive")], ids=["only Kafka", "without state"])
+def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path, gone: tuple[str, ...]) -> None:
     """The tenant starts paused, names the jobs that may have run, and works and verifies after the resume."""
     write_texts(tmp_path / "policies", POLICY)
     kafka = tmp_path / ".sluicegate" / "kafka"
@@ -70,6 +71,8 @@ def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path) -
         run(tmp_path, "archive")
     shutil.rmtree(kafka)
     shutil.move(tmp_path / "snapshot", kafka)
+    for name in gone:
+        shutil.rmtree(kafka.parent / name)
 
     with running(tmp_path) as (said, agent):
         assert [name for name in ("before", "pay", "forgotten") if f"bot/{name} " in said] == ["pay", "forgotten"]

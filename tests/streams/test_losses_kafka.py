@@ -41,7 +41,7 @@ from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.losses.step_states import STEPS, find_step_states, open_partitions
 from sluicegate.streams.settings import Settings
 from sluicegate.streams.views.store import SqliteStore
-from tests.support.fixtures.clickhouse import CODEC
+from tests.support.fixtures.clickhouse import CODEC, project, record, sample
 from tests.support.fixtures.kafka import TenantFactory, delete_records
 from tests.support.waiting import until
 
@@ -49,6 +49,7 @@ pytestmark = pytest.mark.kafka
 
 WORKER = "worker.default"
 FAR = 1_000
+LOST_START = record(STARTS, 0, sample("Started", agent_id="bot", job_id="pay"))
 
 
 @pytest.fixture(scope="module")
@@ -159,6 +160,7 @@ def test_reading_an_old_state_does_not_make_it_look_recent(tmp_path: Path) -> No
 def test_a_clickhouse_server_with_lost_rows_is_left_alone(settings: Settings, audit_store: AuditStore) -> None:
     """It pauses the tenant once, and gets no rows of the new history."""
     check_server(settings, audit_store)
+    project(audit_store, [LOST_START])
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
     audit_store.insert(LOG_ENDS, names, [[STARTS], [0], [FAR], [FAR], [now_ms()]])
     for pauses in (("everything",), ()):
@@ -166,6 +168,22 @@ def test_a_clickhouse_server_with_lost_rows_is_left_alone(settings: Settings, au
             check_server(settings, audit_store)
         assert read_control_state(settings).pauses == pauses
         resume(settings)
+    assert_start_is_listed(settings)
+
+
+def assert_start_is_listed(settings: Settings) -> None:
+    (listed,) = settings.run_dir.glob("lost-records/*/jobs.*.txt")
+    assert listed.read_text() == "bot/pay (last known state: started)\n"
+    loss = read_control_state(settings).loss
+    assert loss is not None
+    assert loss.lists("job:bot/pay", now_ms())
+
+
+def test_the_archive_lists_the_jobs_that_have_started(settings: Settings) -> None:
+    """The gate knows nothing of them if its state was restored together with Kafka."""
+    SegmentArchive(settings.archive_path).add((STARTS, 0), 0, FAR, [LOST_START])
+    assert start(settings, "projector")
+    assert_start_is_listed(settings)
 
 
 def test_a_larger_checkpoint_from_elsewhere_pauses_the_tenant(settings: Settings) -> None:

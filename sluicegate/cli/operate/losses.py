@@ -19,16 +19,17 @@ def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
     """Print the loss and the jobs that may have run, unless there is no loss or the tenant was resumed since."""
     if loss is None or loss.is_resumed:
         return
-    from sluicegate.streams.losses.check import HOW_TO_CONTINUE, describe_loss
+    from sluicegate.streams.losses.check import HOW_TO_CONTINUE, STATE_PREFIX, describe_loss
     from sluicegate.streams.losses.evidence import FOLDER, get_evidence_folder
 
     out.note(f"warning: {describe_loss(loss)}")
     folder = get_evidence_folder(settings, loss)
-    if files := list(folder.glob("jobs.*.txt")):
-        jobs = sorted({line for file in files for line in file.read_text("utf-8").splitlines()})
+    if files := sorted(folder.glob("jobs.*.txt"), reverse=True):
+        lines = [line for file in files for line in file.read_text("utf-8").splitlines()]
+        jobs = sorted({line.rsplit(STATE_PREFIX, 1)[0]: line for line in lines}.values())  # lists overlap
         out.note(f"{format_count(len(jobs), 'job')} may have run; the list and the evidence are in {folder}")
         for job in jobs[:JOBS_SHOWN]:
             out.note(f"  {escape_line(job, 700)}")
     else:
-        out.note(f"a gate that starts with its old state lists the jobs that may have run in `{FOLDER}/` on its host")
+        out.note(f"gates and projectors with a later copy list the jobs that may have run in their `{FOLDER}/`")
     out.note(HOW_TO_CONTINUE)
