@@ -102,7 +102,8 @@ def check_before_start(
     own = [*states, *find_copies(settings, login, instance)]
     others = [copy for copy in find_copies(settings) if copy not in own] if lets_jobs_run else []
     ahead = find_ahead(settings, login, [*own, *others])
-    if not own and not ahead and not (settings.run_dir / FOLDER).exists():
+    may_lack_job_list = login == "projector" and (settings.run_dir / FOLDER).exists()
+    if not (own or ahead or may_lack_job_list):
         return True
     while True:
         try:

@@ -104,6 +104,7 @@ def test_bad_connections_get_an_answer_and_hold_nobody_up(api_tenant: ApiTenant)
             assert b"application/problem+json" in answer
 
 
+@pytest.mark.campaign
 def test_a_thousand_calls_wait_without_a_thread_each(api_tenant: ApiTenant) -> None:
     """All of them get the answer."""
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
@@ -122,6 +123,7 @@ def test_a_thousand_calls_wait_without_a_thread_each(api_tenant: ApiTenant) -> N
         assert {caller.recv(12) for caller in callers} == {b"HTTP/1.1 200"}
 
 
+@pytest.mark.campaign
 def test_many_calls_for_one_large_output_take_turns(api_tenant: ApiTenant) -> None:
     """Slow readers hold only a few copies of it in the agent API, and do not block another agent."""
     token, output = api_tenant.new_token("crowd"), ["a line of the report " * 4] * 10_000
@@ -185,6 +187,7 @@ def test_the_api_does_not_open_without_usable_tls(tmp_path: Path, given: dict[st
         open_api_socket(Settings(run_dir=tmp_path, **given))
 
 
+@pytest.mark.campaign
 def test_generated_requests_get_only_what_the_document_says(api_tenant: ApiTenant, tmp_path: Path) -> None:
     """Schemathesis: no 5xx, no status, header or body outside the OpenAPI document."""
     checks = "not_a_server_error,status_code_conformance,content_type_conformance,response_headers_conformance,"

@@ -94,6 +94,7 @@ def test_a_published_pool_works_without_a_restart(cli: Cli, up: Tenant, tmp_path
     assert verified.code == 0, verified.out
 
 
+@pytest.mark.campaign
 def test_a_pool_whose_right_is_removed_stops_no_other_job(cli: Cli, up: Tenant) -> None:
     """The gate has used the topic before, so it learns of the change only when a transaction fails."""
     publish_pool(cli, up, "mail")
@@ -122,6 +123,7 @@ def limit_size(up: Tenant, pool: str, bytes_max: int) -> None:
     until(lambda: client.describe_configs([topic])[topic].result(30)[entry.name].value == entry.value)
 
 
+@pytest.mark.campaign
 def test_a_grant_that_is_too_large_for_its_topic_stops_no_other_job(cli: Cli, up: Tenant) -> None:
     """Kafka limits a whole batch, so grants that fit one by one must also arrive if they are written together."""
     publish_pool(cli, up, "tiny")

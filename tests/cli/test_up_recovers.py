@@ -140,6 +140,7 @@ def test_it_waits_out_a_full_disk_and_loses_nothing(disk: SmallDisk) -> None:
     assert not list(disk.run_dir.rglob("*.damaged"))
 
 
+@pytest.mark.campaign
 def test_it_starts_with_every_derived_file_damaged_but_not_on_a_taken_port(disk: SmallDisk) -> None:
     """All addresses stay. The key store is not touched, and no copy has readable content."""
     until(lambda: disk.submit("earlier") == "permitted")

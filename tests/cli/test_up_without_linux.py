@@ -49,6 +49,7 @@ def running(folder: Path, environment: dict[str, str]) -> Iterator[subprocess.Po
             up.terminate()
 
 
+@pytest.mark.campaign
 def test_up_a_worker_and_a_job_run_without_linux(tmp_path: Path) -> None:
     """With its own Kafka, in a path with a space. No service crashes, and the worker warns that it cannot isolate."""
     folder = tmp_path / "Jane Doe"

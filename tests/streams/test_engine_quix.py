@@ -33,6 +33,7 @@ from sluicegate.streams.engines.standby import Standby
 from sluicegate.streams.kafka.messages import UNREADABLE_HEADERS, Positions
 from sluicegate.streams.kafka.transact import Transactor
 from tests.support.crashes.damage import FILE_DAMAGES
+from tests.support.effort import pick_cases
 from tests.support.engines.engine_poison import produce_poison
 from tests.support.engines.engine_processes import END_TXN, INIT_PRODUCER_ID, TXN_OFFSET_COMMIT, EngineProcess, Proxy
 from tests.support.engines.engine_worlds import (
@@ -218,7 +219,7 @@ def test_a_restart_with_current_state_needs_no_recovery(
     assert recovered == []
 
 
-@pytest.mark.parametrize("damage", ["deleted", "reset"])
+@pytest.mark.parametrize("damage", pick_cases(["deleted", "reset"], "reset"))
 def test_a_step_continues_where_it_was_whatever_its_groups_offsets_say(kafka_tenant: KafkaTenant, damage: str) -> None:
     """No input is repeated or skipped and no state is lost, also on a host without state files."""
     config = kafka_tenant.config(session_timeout_ms=2_000, standby=damage == "deleted")
@@ -276,7 +277,7 @@ def test_state_that_is_damaged_between_runs_is_read_from_the_changelog(kafka_ten
     assert 0 < len(list(config.state_dir.rglob("*.damaged"))) <= config.partitions
 
 
-@pytest.mark.parametrize("kind", ["block", "entry"])
+@pytest.mark.parametrize("kind", pick_cases(["block", "entry"], "block"))
 def test_damage_that_shows_at_a_read_changes_no_output(kafka_tenant: KafkaTenant, kind: str) -> None:
     """The engine sets its files aside and ends. The next one goes on with the right state."""
 
@@ -309,6 +310,7 @@ def _list_partition_folders(state_dir: Path) -> list[Path]:
     return sorted(file.parent for file in state_dir.rglob("CURRENT") if file.parent.name.isdigit())
 
 
+@pytest.mark.campaign
 def test_the_memory_for_state_does_not_grow_with_it(kafka_tenant: KafkaTenant) -> None:
     """The defaults of Quix allow 1 GiB, and 64 MiB for each partition: more than the Helm chart does."""
 

@@ -184,6 +184,7 @@ def test_the_archive_lists_the_jobs_that_have_started(settings: Settings) -> Non
     SegmentArchive(settings.archive_path).add((STARTS, 0), 0, FAR, [LOST_START])
     assert start(settings, "projector")
     assert_start_is_listed(settings)
+    assert start(settings, "timers"), "a service without copies must not need the control state"
 
 
 def test_a_larger_checkpoint_from_elsewhere_pauses_the_tenant(settings: Settings) -> None:

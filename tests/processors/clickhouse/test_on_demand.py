@@ -21,7 +21,6 @@ from sluicegate.processors.clickhouse.service import AuditService
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.kafka.client import Publisher
 from tests.support.crashes.damage import garbage
-from tests.support.effort import pick_cases
 from tests.support.fixtures.kafka import TenantFactory
 from tests.support.waiting import WAIT_SEC, until
 
@@ -91,6 +90,7 @@ def list_clickhouse_processes(folder: Path) -> list[psutil.Process]:
     return found
 
 
+@pytest.mark.campaign
 def test_a_query_that_never_ends_gets_clickhouse_restarted(
     tenant: TenantFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -151,7 +151,8 @@ def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory)
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("is_on_demand", pick_cases([True, False], True))
+@pytest.mark.parametrize("is_on_demand", [True, False])
+@pytest.mark.campaign
 def test_queries_during_a_rebuild_wait_or_say_so(tenant: TenantFactory, *, is_on_demand: bool) -> None:
     """The files are damaged while ClickHouse runs. Until the new one has started, no error may say anything else."""
     settings, stop, errors = tenant(services=("projector", "gate")), threading.Event(), set[str]()

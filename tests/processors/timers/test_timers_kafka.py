@@ -34,6 +34,7 @@ from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.logins import build_kafka_config, resolve_login
 from sluicegate.streams.settings import Settings
+from tests.support.effort import pick_cases
 from tests.support.engines.offsets import delete_group, set_offsets
 from tests.support.fixtures.kafka import TenantFactory
 from tests.support.waiting import until
@@ -284,7 +285,7 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
     assert {message.partition() for message in until} == {partition}
 
 
-@pytest.mark.parametrize("damage", ["deleted", "latest"])
+@pytest.mark.parametrize("damage", pick_cases(["deleted", "latest"], "latest"))
 def test_a_recovery_skips_no_request(settings: Settings, desk: Desk, tmp_path: Path, damage: str) -> None:
     """Whatever its group's offsets say, the service fires each new timer, and does not read the old ones again."""
     timers = [(b"key-%d" % number, f"timer-{number}", now_ms()) for number in range(180)]
