@@ -62,7 +62,14 @@ def _find_in_state(settings: Settings, loss: Loss, state: Path, window_sec: int)
                 continue
             job = msgspec.msgpack.decode(content, type=JobEntry)
             if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in _NOT_RUN):
-                yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), get_job_state(job))
+                yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), _describe(job))
+
+
+def _describe(job: JobEntry) -> str:
+    """The gate does not learn when a job starts, so its states `queued` and `waiting` would mislead."""
+    if job.phase == "granted":
+        return "granted, and perhaps started"
+    return "started, and its worker was lost" if job.attempt.lost and not job.outcome else get_job_state(job)
 
 
 def _list_old_indexes(settings: Settings, loss: Loss) -> Iterator[Path]:

@@ -288,7 +288,7 @@ class Refused(Journal, kw_only=True):
 
 
 class Held(ReadingEvent, kw_only=True):
-    """A job waits because its scope is paused, or its agent has too many open requests."""
+    """A job waits because its scope is paused, its agent has too many open requests, or it is being cancelled."""
 
     scope: Annotated[str, "the paused scope"]
     job_hash: JobHash
@@ -307,6 +307,7 @@ class Closed(SubmissionEvent, kw_only=True):
     request_id: RequestId | None = None
     run_id: RunId | None = None
     is_refused: Annotated[bool, "whether the job failed without running, because it exceeds a constraint"] = False
+    job_hash: Annotated[str | None, "the hash of the job, if it has ended without a decision"] = None
 
 
 class AttemptLost(SubmissionEvent, kw_only=True):

@@ -125,6 +125,8 @@ class Control:
     """What a step records as the version of its findings."""
     reader: Callable[[Callable[[], Any], Callable[[], PolicyTask[Any]]], Any] | None = None
     """Carries out `read_within_budget` in a service. Without it, all content is read at once and in this process."""
+    find_withdrawal: Callable[[str], bool] | None = None
+    """Carries out `has_waiting_withdrawal` in a service."""
 
     def __init__(
         self,
@@ -246,6 +248,13 @@ class Control:
         """
         result: T = inline() if self.reader is None else self.reader(inline, describe)
         return result
+
+    def has_waiting_withdrawal(self, job_id: str) -> bool:
+        """Return whether a withdrawal of this job has arrived, but waits behind content that another process reads.
+
+        Its signature is not checked yet, so the step may only delay the job. It must record that it has done so.
+        """
+        return self.find_withdrawal is not None and self.find_withdrawal(job_id)
 
     def build_task(self, function: Callable[..., T], *args: Any) -> PolicyTask[T]:
         """Return the task of calling a function with the active policy and these further arguments."""

@@ -32,6 +32,7 @@ from sluicegate.processors.gate.requests import (
     request_break_glass_review,
 )
 from sluicegate.processors.gate.state import (
+    CANCELLATION_SCOPE,
     REQUEST_LIMIT_SCOPE,
     GateContext,
     JobEntry,
@@ -246,10 +247,12 @@ def close_unreadable(ctx: GateContext, intent: Intent, job: JobEntry, why: Unrea
 
 
 def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | None:
-    """Return the first paused scope that covers a job, or None.
+    """Return the first paused scope that covers a job, or None. A job is also paused for a waiting withdrawal.
 
     Tags that derive from the payload are known, and count here, only once the job has been read.
     """
+    if ctx.control.has_waiting_withdrawal(intent.job_id):
+        return CANCELLATION_SCOPE
     if (offset := ctx.state.paused_at_offset) is not None:
         if not ctx.control.state.is_resumed_after(intent.agent_id, offset):
             return f"agent:{intent.agent_id}"

@@ -63,6 +63,8 @@ _OPEN_STATES: Final[dict[str, JobState]] = {
 }
 REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
+CANCELLATION_SCOPE: Final = "cancellation"
+"""The scope of a job that is held until the gate gets to its withdrawal."""
 WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
 NO_CONSTRAINTS: Final = "{}"
@@ -458,7 +460,7 @@ def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
 
 
 def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, reading: Reading | None = None) -> None:
-    """Hold a job because ``scope`` is paused, or because the agent is at its limit of open requests.
+    """Hold a job because ``scope`` is paused, the agent is at its limit of open requests, or a withdrawal is coming.
 
     A `resume` command is not an input of the gate's step, so a timer must wake the job. For a pause, the timer waits
     for a command that may end the pause, and the job writes nothing until then. If the timer service reads that command
@@ -484,7 +486,8 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
         reading=reading,
         correlation_id=intent.correlation_id,
     )
-    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=scope != REQUEST_LIMIT_SCOPE)
+    is_paused = scope not in (REQUEST_LIMIT_SCOPE, CANCELLATION_SCOPE)
+    ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=is_paused)
     save_job(ctx, intent.job_id, job)
 
 
@@ -533,6 +536,7 @@ def close_job(
         by=by,
         request_id=job.approval.id,
         run_id=intent.run_id,
+        job_hash=None if job.decision_seq else job.job_hash,
         is_refused=is_refused and not job.attempt.lost,
     )
     mark_closed(ctx, intent, job, outcome)

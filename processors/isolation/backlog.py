@@ -6,6 +6,7 @@ and leaves it in the transaction that writes the input's events. So each input s
 
 from __future__ import annotations
 
+import hashlib
 from typing import Final
 
 import msgspec
@@ -34,6 +35,12 @@ class _Header(msgspec.Struct):
 class _Waiting(msgspec.Struct, array_like=True):
     record: Record
     cpu_sec_before: float
+    withdrawal_entry: str | None = None
+    """If the record is a withdrawal, the name of the entry by which its job finds it."""
+
+
+def _name_withdrawal(job_id: str) -> str:
+    return f"backlog-withdrawal/{hashlib.sha256(job_id.encode()).hexdigest()}"  # nobody has checked the id's length
 
 
 def list_waiting_keys(partition_store: Store) -> list[bytes]:
@@ -70,10 +77,17 @@ class Backlog:
         """Whether the backlog exceeds `RECORDS_MAX` or `BYTES_MAX`."""
         return len(self) > RECORDS_MAX or self._header.size_bytes > BYTES_MAX
 
-    def append(self, record: Record) -> None:
-        """Add a record at the end."""
+    def has_withdrawal(self, job_id: str) -> bool:
+        """Return whether a withdrawal of this job waits."""
+        return bool(self) and self._store.get(_name_withdrawal(job_id)) is not None
+
+    def append(self, record: Record, withdrawn_job_id: str | None = None) -> None:
+        """Add a record at the end. ``withdrawn_job_id`` names its job if the record is a withdrawal."""
         header = self._header
-        raw = msgspec.msgpack.encode(_Waiting(record, header.cpu_sec))
+        entry = None if withdrawn_job_id is None else _name_withdrawal(withdrawn_job_id)
+        if entry is not None:
+            self._store.set(entry, b"%d" % header.end)
+        raw = msgspec.msgpack.encode(_Waiting(record, header.cpu_sec, entry))
         for part, start in enumerate(range(0, len(raw), STATE_BYTES_MAX)):  # a record can be larger than an entry
             self._store.set(f"{_HEADER}/{header.end}/{part}", raw[start : start + STATE_BYTES_MAX])
         header.end += 1
@@ -87,6 +101,9 @@ class Backlog:
     def pop(self, record: Record, cpu_sec: float) -> None:
         """Remove the first record, on which readers have worked for ``cpu_sec``."""
         parts = self._read_first()
+        entry = msgspec.msgpack.decode(b"".join(parts.values()), type=_Waiting).withdrawal_entry
+        if entry is not None and self._store.get(entry) == b"%d" % self._header.begin:  # no later one waits
+            self._store.delete(entry)
         for name in parts:
             self._store.delete(name)
         self._header.begin += 1

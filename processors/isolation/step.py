@@ -32,6 +32,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.isolation.backlog import Backlog, list_waiting_keys, save_waiting_keys
 from sluicegate.processors.isolation.deaths import Deaths
 from sluicegate.schemas.errors import KeysUnavailable, StaleControl, Unavailable, Unread
+from sluicegate.schemas.events import Event, Withdrawal
 from sluicegate.streams.contract.engine import ControlSource, OutputRecord, Record, Stores
 from sluicegate.streams.contract.topics import INTENTS
 from sluicegate.streams.process.readers import Answer, Readers
@@ -85,7 +86,8 @@ class IsolatedStep:
     def process(self, stores: Stores, record: Record, control: Control) -> Sequence[OutputRecord] | None:
         """As `PostponingStep.process`."""
         backlog = Backlog(stores(record.key))
-        if not backlog or self._may_overtake(backlog, record):
+        event = self._decode_unless_deadly(record) if backlog else None
+        if not backlog or self._may_overtake(backlog, record, event):
             wait = _Wait()
             try:
                 return self._run(stores, record, control, wait, may_ask=not backlog)
@@ -94,7 +96,7 @@ class IsolatedStep:
             if not backlog:
                 self._waits[record.partition, record.key] = wait
                 save_waiting_keys(stores(_PARTITION_KEY), [*list_waiting_keys(stores(_PARTITION_KEY)), record.key])
-        backlog.append(record)
+        backlog.append(record, event.job_id if isinstance(event, Withdrawal) else None)
         if backlog.is_full:
             self._forget(record.partition, record.key)  # so that its first record no longer waits for a reader
         return None
@@ -131,11 +133,16 @@ class IsolatedStep:
         for partition, key in [place for place in self._waits if place[0] not in partitions]:
             self._forget(partition, key)
 
-    def _may_overtake(self, backlog: Backlog, record: Record) -> bool:
+    def _decode_unless_deadly(self, record: Record) -> Event | None:
+        event = None if self._deaths.begin(record) else self._step.codec.decode_or_none(record.value)
+        self._deaths.end()
+        return event
+
+    def _may_overtake(self, backlog: Backlog, record: Record, event: Event | None) -> bool:
         is_urgent = self._step.processor.is_urgent
         if is_urgent is None or record.topic == INTENTS or backlog.has_topic(record.topic):
             return False
-        return is_urgent(self._step.codec.decode_or_none(record.value))
+        return is_urgent(event)
 
     def _forget(self, partition: int, key: bytes) -> None:
         for _, future in self._waits.pop((partition, key), _Wait()).readings:
@@ -165,6 +172,7 @@ class IsolatedStep:
             self._controls = control, copy.copy(control)  # other threads use the original
         own_control = self._controls[1]
         own_control.reader = read
+        own_control.find_withdrawal = lambda job_id: Backlog(stores(record.key)).has_withdrawal(job_id)
         deaths = self._deaths.begin(record)
         try:
             with self.timer:

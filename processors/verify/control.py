@@ -133,9 +133,22 @@ class ControlHistory:
             self._overruled_states[record.offset] = state
 
     def learn_erasures(self, key_events: Iterable[Record]) -> None:
-        """Add the erasures that `content_retention_days` has caused. The key service makes these without a command."""
-        for event in iter_events(self._codec, key_events, KeysErased):
+        """Add the erasures that have no command, because `content_retention_days` caused them or because it was lost.
+
+        After a loss, the key service writes its earlier erasures again. They count only until an operator resumes the
+        tenant, so that an old loss does not excuse later erasures.
+        """
+        for record in key_events:
+            if not isinstance(event := self._codec.decode_or_none(record.value), KeysErased):
+                continue
             self.erasures.add_expiry(event)
+            count = bisect_right(self._command_offsets, record.timestamp_ms, key=self._get_command_ms)
+            loss = self._states[self._command_offsets[count - 1]].loss if count else None
+            if loss is not None and not loss.is_resumed and event.erased_at_ms < loss.appended_at_ms:
+                self.erasures.add_lost(event)
+
+    def _get_command_ms(self, offset: int) -> int:
+        return self._commands[offset].timestamp_ms
 
     def get_state(self, offset: int) -> ControlState | None:
         """Return the state at an offset; None if there is no such offset."""

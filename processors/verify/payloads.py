@@ -196,6 +196,13 @@ class Erasures:
         if event.month < to_month(event.erased_at_ms):
             self._months.add((event.agent_id, event.month))
 
+    def add_lost(self, event: KeysErased) -> None:
+        """Add an erasure whose command was among the records that the log has lost."""
+        if event.job_digits is not None:
+            self._jobs.add(event.job_digits)
+        else:
+            self._months.add((event.agent_id, event.month))
+
     def covers(self, key_id: str) -> bool:
         """Return whether the log explains the erasure of this key."""
         try:

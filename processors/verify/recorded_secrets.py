@@ -24,6 +24,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.processors.gate import probe_draws
+from sluicegate.processors.gate.state import CANCELLATION_SCOPE
 from sluicegate.processors.verify.local_time import RecordedHours
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.report import Assumption
@@ -31,6 +32,7 @@ from sluicegate.schemas.errors import KeyWithheld, Unread
 from sluicegate.schemas.events import (
     AliasMatched,
     Closed,
+    Held,
     Journal,
     LoginAccepted,
     LoginChecked,
@@ -149,6 +151,13 @@ class ReplayControl(Control):
             self.assumed.add("unread")
             raise Unread("the journal says so")
         return inline()
+
+    def has_waiting_withdrawal(self, job_id: str) -> bool:
+        """Answer as the journal does. A forged answer could only have delayed a job."""
+        if not any(isinstance(event, Held) and event.scope == CANCELLATION_SCOPE for event in self._events):
+            return False
+        self.assumed.add("cancellation")
+        return True
 
     def find_kill_code(self) -> str | None:
         """Return the code with which the step has given its input up, or None if the input has not killed it."""

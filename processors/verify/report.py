@@ -136,6 +136,7 @@ Assumption = Literal[
     "epoch_key",
     "topic_missing",
     "unread",
+    "cancellation",
     "step_killed",
     "time_zone",
     "older_detectors",
@@ -154,6 +155,7 @@ ASSUMPTIONS: Final[Mapping[Assumption, str]] = {
     "epoch_key": "a draw whose key is not published yet",
     "topic_missing": "that Kafka did not let the gate write the topic of a pool, so that a job did not run",
     "unread": "that a payload or an output could not be read, so that the worst was assumed about it",
+    "cancellation": "that a withdrawal had already arrived when the gate held a job for it",
     "step_killed": "that an input kept crashing a step, so that it became a dead letter",
     "time_zone": (
         "a fact of `between` for which this machine's time zone data gives another value; unless the gate had other "

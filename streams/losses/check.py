@@ -45,7 +45,7 @@ from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.log.reading import check_not_renumbered
 from sluicegate.streams.losses.copies import Copy, find_copies
 from sluicegate.streams.losses.evidence import ARCHIVE, FOLDER, get_evidence_folder, keep_evidence
-from sluicegate.streams.losses.lost_starts import LostJob, find_archived_starts
+from sluicegate.streams.losses.lost_starts import STATE_PREFIX, LostJob, find_archived_starts, find_listed_earlier
 from sluicegate.streams.losses.offset_file import Ends
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -60,8 +60,6 @@ CONFIRM_SEC: Final = 1.0
 RETRY_SEC: Final = 10.0
 JOBS_PER_REPORT: Final = 500
 """So many names of the greatest length still fit into one record."""
-STATE_PREFIX: Final = " (last known state: "
-"""What follows the name of a job in a list of jobs that may have run."""
 HOW_TO_CONTINUE: Final = (
     "check the jobs that may have run, repeat any lost pauses, revocations and policy changes, and then run "
     "`sluicegate control resume everything`; see docs/operations/lost-records.md"
@@ -102,7 +100,8 @@ def check_before_start(
     own = [*states, *find_copies(settings, login, instance)]
     others = [copy for copy in find_copies(settings) if copy not in own] if lets_jobs_run else []
     ahead = find_ahead(settings, login, [*own, *others])
-    may_lack_job_list = login == "projector" and (settings.run_dir / FOLDER).exists()
+    lists_jobs = login in ("gate", "projector")
+    may_lack_job_list = lists_jobs and (settings.run_dir / FOLDER).exists()
     if not (own or ahead or may_lack_job_list):
         return True
     while True:
@@ -117,6 +116,8 @@ def check_before_start(
         keep_evidence(settings, loss, _list_outdated(own, ahead, loss))
         if login == "projector" and (segments := get_evidence_folder(settings, loss) / ARCHIVE).exists():
             report_jobs(settings, login, loss, ARCHIVE, find_archived_starts(settings, loss, segments))
+        if lists_jobs and (forgotten := list(find_listed_earlier(settings, login, loss))):
+            report_jobs(settings, login, loss, "earlier", forgotten)
         if not loss.is_resumed:
             log.error("%s; %s", describe_loss(loss), HOW_TO_CONTINUE)
     return True

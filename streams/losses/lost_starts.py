@@ -10,20 +10,25 @@ import gzip
 import json
 from collections.abc import Iterator
 from contextlib import closing
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Started
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import STARTS
+from sluicegate.streams.contract.topics import COMMANDS, STARTS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.log.copy import parse_record
+from sluicegate.streams.losses.copies import find_written_ms
+from sluicegate.streams.losses.evidence import get_evidence_folder
 
 if TYPE_CHECKING:
     from pathlib import Path
 
     from sluicegate.streams.control.scopes import Loss
     from sluicegate.streams.settings import Settings
+
+STATE_PREFIX: Final = " (last known state: "
+"""What follows the name of a job in a list of jobs that may have run."""
 
 
 class LostJob(NamedTuple):
@@ -59,3 +64,18 @@ def find_archived_starts(settings: Settings, loss: Loss, folder: Path) -> Iterat
                     event = codec.decode_or_none(record.value)
                     if isinstance(event, Started) and record.timestamp_ms > known_until_ms:
                         yield LostJob(event.agent_id, event.job_id)
+
+
+def find_listed_earlier(settings: Settings, login: str, loss: Loss) -> Iterator[LostJob]:
+    """Yield the jobs of earlier losses whose report was lost in turn, as when one snapshot is restored twice."""
+    current = get_evidence_folder(settings, loss)
+    files = [file for file in current.parent.glob("*/jobs.*.txt") if file.parent != current]
+    known_until_ms = fetch_last_survivors_ms(settings, login, COMMANDS, loss)[0] if files else 0
+    for file in files:
+        if find_written_ms([file]) <= known_until_ms:
+            continue
+        for line in file.read_text("utf-8", errors="replace").splitlines():
+            name, _, state = line.rpartition(STATE_PREFIX)
+            if "/" in name:  # a workflow's name has a slash too, but only the joined name is used again
+                agent_id, job_id = name.split("/", 1)
+                yield LostJob(agent_id, job_id, state.removesuffix(")"))

@@ -16,7 +16,7 @@ import pytest
 from sluicegate.admin.tokens import publish_pending_tokens
 from sluicegate.cli.main import run
 from sluicegate.clients.operator import listen_for_acks
-from sluicegate.schemas.events import Verdict
+from sluicegate.schemas.events import NotWithdrawn, Verdict
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.log.reading import read_log
@@ -356,6 +356,13 @@ def test_an_expensive_payload_and_output_are_read_outside_the_steps(api_tenant: 
     assert (status["state"], status["output"][0]) == ("succeeded", "[REDACTED]")
     for step in ("gate", "outputs"):
         assert "is read outside the step" in (api_tenant.settings.run_dir / "logs" / f"{step}.0.log").read_text()
+
+
+def test_only_the_gate_can_say_that_there_is_no_job_to_withdraw(api_tenant: ApiTenant, job: str) -> None:
+    """The agent API does not know a job whose intent waits behind an expensive payload."""
+    assert api_tenant.http.delete(f"/v1/jobs/{job}").status_code == 404
+    events = [CODEC.decode(record.value) for record in read_log(api_tenant.settings, only=["job.decisions"]).records]
+    assert job in [event.job_id for event in events if isinstance(event, NotWithdrawn)]
 
 
 @pytest.mark.usefixtures("as_operator")

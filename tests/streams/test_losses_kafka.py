@@ -27,6 +27,7 @@ from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS, SNAPSHOTS, STARTS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.checkpoint import CheckpointedFold
+from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.control.state import ControlState, Snapshot
 from sluicegate.streams.engines.quix import _QuixStore
 from sluicegate.streams.engines.standby import drop_outdated_state
@@ -185,6 +186,19 @@ def test_the_archive_lists_the_jobs_that_have_started(settings: Settings) -> Non
     assert start(settings, "projector")
     assert_start_is_listed(settings)
     assert start(settings, "timers"), "a service without copies must not need the control state"
+
+
+def test_a_second_restore_keeps_the_jobs_of_the_first(settings: Settings) -> None:
+    """The second restore has removed their report from the log."""
+    earlier = settings.run_dir / "lost-records" / "20270101T000000Z"
+    write_starts(settings)
+    assert start(settings, WORKER)
+    earlier.mkdir()
+    (earlier / "jobs.0.txt").write_text("workflow/refund/run/pay/1 (last known state: succeeded)\n")
+    assert start(settings, "gate")
+    loss = read_control_state(settings).loss
+    assert loss is not None
+    assert loss.lists(format_job_scope("workflow/refund", "run/pay/1"), now_ms())
 
 
 def test_a_larger_checkpoint_from_elsewhere_pauses_the_tenant(settings: Settings) -> None:

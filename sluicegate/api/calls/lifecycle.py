@@ -272,7 +272,7 @@ class Calls:
         jobs = self._jobs
         async with self._lock(job_id):
             self._stop_waiting(job_id, claim)  # its request may not have noticed yet that nobody listens
-            job = await jobs.require_job(job_id)
+            job = await jobs.require_job(job_id, withdraws_unknown=not self.is_waited_for(job_id))
             is_wanted = self.is_waited_for(job_id)
             if _can_withdraw(job) and not is_wanted:
                 with suppress(Declined):  # it has started

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import secrets
 import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -38,6 +39,7 @@ from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.jobs.index import JobIndex
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
+from sluicegate.api.models import JOB_ID
 from sluicegate.clients.desk.effects import build_effects
 from sluicegate.clients.desk.permits import build_scopes, describe_conversation_offer
 from sluicegate.clients.jobs.intents import build_answer, build_intent
@@ -83,6 +85,7 @@ from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import INTENTS, PARTS, to_kafka_name
+from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
@@ -274,12 +277,22 @@ class AgentJobs:
                     raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
                 await asyncio.sleep(INDEX_POLL_SEC)
 
-    async def require_job(self, job_id: str) -> TrackedJob:
-        """Return a job of this agent. Raises Declined, identically whether or not another agent has this id."""
+    async def require_job(self, job_id: str, *, withdraws_unknown: bool = False) -> TrackedJob:
+        """Return a job of this agent. Raises Declined, identically whether or not another agent has this id.
+
+        A job is unknown here while its intent still waits for the gate. With ``withdraws_unknown``, such a job is
+        withdrawn, and only the gate can say that there is none.
+        """
         job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
-        if not job.job_hash:
-            raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
-        return job
+        if not job.job_hash and withdraws_unknown and re.fullmatch(JOB_ID, job_id):
+            await self._await_reply(Withdrawal(job_id=job_id, agent_id=self.agent_id))
+            job = await self.read_in_turn(job_id)
+        if job.job_hash:
+            return job
+        loss = (await self._backend.get_control()).loss
+        if loss is not None and loss.lists(format_job_scope(self.agent_id, job_id), wall_clock.now_ms()):
+            raise Declined("unknown_job", "this job may have run, but its records were lost; ask an operator about it")
+        raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
 
     async def get_payload_bytes_max(self) -> int:
         """Return the largest allowed size of a payload's JSON, in bytes."""
@@ -537,7 +550,7 @@ class AgentJobs:
 
     async def withdraw(self, job_id: str) -> TrackedJob:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
-        job = await self.require_job(job_id)
+        job = await self.require_job(job_id, withdraws_unknown=True)
         open_states = ("paused", "waiting")
         event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
         record_id = derive_id("withdrawal", self.agent_id, job_id)
@@ -562,7 +575,7 @@ class AgentJobs:
         await self._await_reply(Reinstatement(job_id=job_id, agent_id=self.agent_id))
 
     async def _await_reply(self, event: Withdrawal | Reinstatement) -> None:
-        """Write an event about a job that has its grant, and wait until the gate has handled it."""
+        """Write an event about a job that is unknown or has its grant, and wait until the gate has handled it."""
         # A job can be cancelled and reinstated several times, so each record has an id of its own.
         position = await self._publish(event, f"{type(event).__name__.lower()}-{secrets.token_hex(16)}")
         await self._wait_for_step(

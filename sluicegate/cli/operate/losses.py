@@ -19,8 +19,9 @@ def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
     """Print the loss and the jobs that may have run, unless there is no loss or the tenant was resumed since."""
     if loss is None or loss.is_resumed:
         return
-    from sluicegate.streams.losses.check import HOW_TO_CONTINUE, STATE_PREFIX, describe_loss
+    from sluicegate.streams.losses.check import HOW_TO_CONTINUE, describe_loss
     from sluicegate.streams.losses.evidence import FOLDER, get_evidence_folder
+    from sluicegate.streams.losses.lost_starts import STATE_PREFIX
 
     out.note(f"warning: {describe_loss(loss)}")
     folder = get_evidence_folder(settings, loss)

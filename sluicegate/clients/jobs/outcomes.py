@@ -274,6 +274,7 @@ class Submission:
                 self.granted_seq = max(self.granted_seq, event.seq)
             case Closed():
                 self.closed = _pick_later(self.closed, event)
+                self.job_hash = event.job_hash or self.job_hash
             case Result():
                 self.result = _pick_later(self.result, event)
             case ConfirmationRecorded():

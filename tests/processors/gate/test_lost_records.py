@@ -65,6 +65,7 @@ def test_a_listed_job_does_not_run_when_it_is_submitted_again() -> None:
     client = JobFold(Handle.of_job("deployer", "late").at(retry.partition, retry.offset))
     client.apply(ends["late"])
     assert isinstance(client.outcome, Outcome)
+    assert client.submission.job_hash, "the agent API would wait for the gate to accept the job"
 
     world.advance(window_sec)
     world.submit("old", "job.crm.list")

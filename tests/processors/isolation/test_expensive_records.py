@@ -94,6 +94,27 @@ def test_an_approval_does_not_overtake_a_cancellation(world: IsolatedWorld) -> N
     assert (world.list_outcomes(), world.grants("pay")) == ({"pay": "withdrawn"}, [])
 
 
+def test_a_job_that_is_cancelled_during_a_reading_gets_no_grant(world: IsolatedWorld) -> None:
+    """Its intent or its approval waits ahead of the withdrawal. A forged withdrawal only delays a job."""
+    world.submit("approved", "job.pay")
+    world.submit("large", "job.read", EXPENSIVE.encode())
+    world.decide("approved", "approve")
+    for job_id in ("small", "wanted"):
+        world.submit(job_id, "job.read")
+    cancelled = ("approved", "large", "small")
+    for job_id in cancelled:
+        world.withdraw(job_id)
+    world.write_unsigned("job.intents", "deployer", ev.Withdrawal(job_id="wanted", agent_id="deployer"))
+    world.run()
+    world.isolated[0].restart()
+    world.answer_readings()
+    world.advance(5)
+    assert world.list_outcomes() == dict.fromkeys(cancelled, "withdrawn")
+    assert [len(world.grants(job_id)) for job_id in (*cancelled, "wanted")] == [0, 0, 0, 1]
+    assert not [name for entries in world.engines[0]._group.state.values() for name in entries if "backlog" in name]
+    check_evidence(world, "small")
+
+
 def test_an_unread_output_waits_for_a_person(world: IsolatedWorld) -> None:
     """It has no redacted form that could be released."""
     world.finish(world.begin("j1"), EXPENSIVE.encode())

@@ -128,6 +128,24 @@ def test_an_auditor_without_secrets_finds_a_forgery_under_a_new_tree(
         assert not verify_as_stranger(forged.records).clean
 
 
+@pytest.mark.parametrize(("is_late", "kinds"), [(False, set()), (True, {"erased"})])
+def test_an_erasure_whose_command_was_lost_is_no_fault(is_late: bool, kinds: set[str]) -> None:
+    """The key service must have reported it before the tenant was resumed."""
+    world = RenewalWorld()
+    world.submit("j1", "job.crm.read")
+    world.keys.erased.append("deployer")
+    at_ms = world.log.clock_ms
+    erased = ev.KeysErased(agent_id="deployer", month=to_month(at_ms), reason="", by="operator/o", erased_at_ms=at_ms)
+    world.log.advance(1)
+    world.command("records_lost", "everything")
+    if is_late:
+        world.command("resume", "everything")
+    world.write_unsigned(KEY_EVENTS, "deployer", erased)
+    world.log.advance(1)
+    world.command("resume", "everything")
+    assert {fault.kind for fault in world.verify().faults} == kinds
+
+
 def test_keys_that_expired_by_age_are_no_fault() -> None:
     """`content_retention_days` erases without a command. Only a month that was over counts."""
     for days, kinds in ((40, set()), (1, {"erased"})):
