@@ -32,7 +32,15 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from sluicegate.api.callers import BODY_BYTES_MAX, COUNTED_BYTES_MAX, Caller, Callers
+from sluicegate.api.callers import (
+    BODY_BYTES_MAX,
+    BODY_VALUES_MAX,
+    BYTES_PER_VALUE,
+    COUNTED_BYTES_MAX,
+    Caller,
+    Callers,
+    count_values,
+)
 from sluicegate.api.catalogue import Catalogue, get_catalogue
 from sluicegate.api.instances.forwarding import Forwarder, IncomingCall
 from sluicegate.api.jobs.agent_jobs import Declined
@@ -276,7 +284,14 @@ async def _read_body(request: Request, caller: Caller, stack: AsyncExitStack) ->
                     raise Declined("too_large", f"the request has more than {BODY_BYTES_MAX} bytes; {advice}")
     except TimeoutError:
         raise Declined("too_slow", f"the body took more than {BODY_SEC_MAX:g} s; send the request again") from None
-    return bytes(body)
+    content = bytes(body)
+    if len(content) > BODY_VALUES_MAX:  # a shorter body cannot have too many
+        values = await caller.jobs.run_in_thread(count_values, content)
+        if values > BODY_VALUES_MAX:
+            advice = "send a large table as one string, or store it elsewhere and send a link to it"
+            raise Declined("too_large", f"the request has more than {BODY_VALUES_MAX} JSON values; {advice}")
+        caller.count_bytes(values * BYTES_PER_VALUE)
+    return content
 
 
 async def _run_while_connected(request: Request, work: Coroutine[Any, Any, BaseModel]) -> BaseModel:

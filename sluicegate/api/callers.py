@@ -40,12 +40,30 @@ if TYPE_CHECKING:
 OPEN_CALLS_MAX: Final = 2_000
 BODY_BYTES_MAX: Final = 64 << 20
 """The largest request. It must fit an MCP result that contains a file of 20 MB twice, in base64."""
+BODY_VALUES_MAX: Final = 500_000
+"""The most JSON values in a request. Unlike a long text, each value costs time in the process that all agents share."""
+BYTES_PER_VALUE: Final = 4
+"""What each value of a large request counts against the agent's rate, even if it never goes to the log."""
 COUNTED_BYTES_MAX: Final = 2_000_000
 """At most this much of a body counts against the agent's rate. The rest never goes to the log."""
 LARGE_BODIES_MAX: Final = 4
 """How many of one agent's bodies above `COUNTED_BYTES_MAX` may be in memory at a time. Further requests wait."""
 BURST_SEC: Final = 15
 """The burst size: an idle agent may use this many seconds' worth of its rate limits at once."""
+
+
+def count_values(body: bytes) -> int:
+    r"""Return about how many values a JSON text has, without parsing it. Above `BODY_VALUES_MAX`, it may have more.
+
+    >>> count_values(rb'{"rows": [1, 2], "text": "a, \"b, c\", d"}')
+    4
+    """
+    plain = body.replace(b"\\\\", b"").replace(b'\\"', b"")
+    if (at_least := plain.count(b'"') // 4) > BODY_VALUES_MAX:  # a value and its key have at most four quotes
+        return at_least
+    outside_strings = b"".join(plain.split(b'"')[::2])
+    brackets = sum(map(outside_strings.count, (b"[", b"{", b"]", b"}")))  # the text may be invalid, so all count
+    return outside_strings.count(b",") + brackets // 2
 
 
 class TokenBucket:

@@ -52,6 +52,7 @@ from sluicegate.policies.output.loggable import (
     make_loggable,
     restore,
 )
+from sluicegate.policies.parsing.work import Budget, OverBudget
 from sluicegate.policies.snapshot.tasks import shorten_output, shorten_payload
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ConversationEnded
@@ -153,14 +154,17 @@ class RequestContext:
         """
         agent_id, session = self.jobs.agent_id, options.get("session") or Session()
         if not (await self.jobs.read_in_turn(job_id)).job_hash:  # only new jobs: the policy may have changed since
-            self.catalogue.check(agent_id, topic, json.loads(payload.content))
+            with suppress(OverBudget), Budget():  # this only helps the caller; the gate checks the schema itself
+                self.catalogue.check(agent_id, topic, json.loads(payload.content))
             conversation_id = options.get("conversation_id") or options.get("correlation_id")
             if session.request and conversation_id:
                 await self.remember_request(conversation_id, session.request)
             session = await self.add_request(topic, session, conversation_id)
         version = self.catalogue.policy.agents[agent_id].version
         options["session"] = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
-        options["context"] = None if context is None else json.loads(make_loggable(context).content)
+        if context is not None:
+            context = json.loads((await self.jobs.run_in_thread(make_loggable, context)).content)
+        options["context"] = context
         return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
 
 

@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from sluicegate.admin.tokens import open_api_socket
-from sluicegate.api.callers import BODY_BYTES_MAX
+from sluicegate.api.callers import BODY_BYTES_MAX, BODY_VALUES_MAX
 from sluicegate.schemas.errors import BadInput
 from sluicegate.streams.settings import Settings
 from tests.support import effort
@@ -53,6 +53,7 @@ def head(line: str, token: str, more: str = "") -> str:
         ({**READ, "payload": {"id": "x" * 300_000}}, 413, "link"),
         ({**READ, "context": "x" * 2_100_000}, 413, "shorter"),
         ({**READ, "context": "x" * BODY_BYTES_MAX}, 413, "link"),
+        ({**READ, "payload": [0] * BODY_VALUES_MAX}, 413, "JSON values"),
         ({}, 422, "`topic`"),
         ([], 422, "JSON object"),
         (b"topic=job.order.read", 400, "not JSON"),
