@@ -120,7 +120,7 @@ def test_a_reader_that_is_behind_does_not_replace_its_consumer_forever(
     kafka_tenant: KafkaTenant, reader: Make, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The second command of a tenant arrived while the reader changed to long fetches, and was never read."""
-    create, created = ControlReader._create_consumer, []
+    create, created = ControlReader._create_consumer, list[int]()
 
     def create_after_a_command(self: ControlReader[State], fetch_wait_ms: int) -> Consumer:
         if len(created) == 1:
