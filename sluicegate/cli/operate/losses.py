@@ -32,5 +32,6 @@ def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
         for job in jobs[:JOBS_SHOWN]:
             out.note(f"  {escape_line(job, 700)}")
     else:
-        out.note(f"gates and projectors with a later copy list the jobs that may have run in their `{FOLDER}/`")
+        out.note(f"this folder has no list of the jobs that may have run; see `{FOLDER}/` of each gate and projector")
+    out.note("a job whose records were all lost and that is not listed runs again if its agent retries it")
     out.note(HOW_TO_CONTINUE)
