@@ -337,7 +337,8 @@ class EmbeddedBroker:
         text = (self.folder / "server.properties").read_text("utf-8")
         write_private(self.folder / "controller.properties", render_controller_properties(text).encode())
         log_offset = self.log_path.stat().st_size if self.log_path.exists() else 0
-        self._spawn(java, jars, lock_fd, "controller.properties", *_FENCING_LOG_OPTIONS)
+        archive_options = self._archive.build_reading_options() if self._archive else ()
+        self._spawn(java, jars, lock_fd, "controller.properties", *archive_options, *_FENCING_LOG_OPTIONS)
         try:
             if not self._wait_for_log(re.compile(b"Performing controller activation"), log_offset, START_SEC_MAX):
                 raise Unavailable(
