@@ -309,7 +309,10 @@ def refusals(settings: Settings, broker: RunningBroker) -> Refusals:
             def report(error: KafkaError | None, _: Any, login: str = login, topic: str = topic) -> None:
                 errors[login][topic] = None if error is None else error.code()
 
-            producer.produce(f"{TENANT}.{topic}", REFUSAL, b"deployer", on_delivery=report)
+            try:
+                producer.produce(f"{TENANT}.{topic}", REFUSAL, b"deployer", on_delivery=report)
+            except KafkaException as refused:  # the broker's refusal has arrived during this call
+                report(refused.args[0], None)
     for producer in producers.values():
         assert producer.flush(WAIT_SEC) == 0
     return Refusals(errors, _denied(broker))
