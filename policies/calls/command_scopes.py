@@ -78,7 +78,7 @@ _LABELLING: Final = re.compile(
 )
 """Matches an option whose value only describes something, so that `--label release` releases nothing."""
 _ADDRESS: Final = re.compile(
-    r"[^@\s]+@[^@\s]*[A-Za-z]{2}[^@\s]*\.\w|[\w.-]+@[\w.-]+:|(?<![\w.])\d+(?:\.\d+){3}\b|\w://"
+    r"[^@\s]@(?>[^@\s]*?[A-Za-z]{2})[^@\s]*\.\w|[\w.-]@[\w.-]+:|(?<![\w.])\d+(?:\.\d+){3}\b|\w://"
 )
 """Finds `ann@example.com`, `ann@host:path`, `10.0.0.1` and URLs, but not `left-pad@latest`."""
 SHARED_BRANCH: Final = (

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from sluicegate.policies.calls import shell_syntax
+from sluicegate.policies.calls.command_scopes import has_harmful_argument
 from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.parsing.work import Budget, OverBudget
 from tests.support.effort import scale_tries
@@ -49,6 +50,11 @@ def test_wildcards_against_deep_folders_exceed_the_budget() -> None:
     place = make_place("/srv/shop", None, hook_files=[f"/folder{number}" * 60 for number in range(16)])
     with pytest.raises(OverBudget), Budget():
         any(place.holds_hooks(f"/**/{'*/' * 50}x{number}") for number in range(20))
+
+
+def test_a_long_argument_is_searched_for_an_address_in_linear_time() -> None:
+    """The search took cubic time, so this test would not have ended within an hour."""
+    assert not has_harmful_argument([f"{'a' * 20_000}@{'a' * 20_000}"], ())
 
 
 def test_a_binary_diff_passes_but_hides_no_secret(tmp_path: Path) -> None:
