@@ -27,10 +27,12 @@ from sluicegate.streams.engines.quix import parse_state_entry
 from sluicegate.streams.losses.check import report_jobs
 from sluicegate.streams.losses.copies import find_written_ms
 from sluicegate.streams.losses.evidence import get_evidence_folder
-from sluicegate.streams.losses.lost_starts import LostJob, fetch_last_survivors_ms
+from sluicegate.streams.losses.lost_grants import GRANTED, LostJob, fetch_last_survivors_ms
 from sluicegate.streams.losses.step_states import open_partitions
 
 if TYPE_CHECKING:
+    from rocksdict import Rdict
+
     from sluicegate.streams.control.scopes import Loss
     from sluicegate.streams.settings import Settings
 
@@ -53,22 +55,31 @@ def write_job_list(settings: Settings, instance: str, loss: Loss, window_sec: in
 
 def _find_in_state(settings: Settings, loss: Loss, state: Path, window_sec: int) -> Iterator[LostJob]:
     known_until_ms = fetch_last_survivors_ms(settings, "gate", RESULTS, loss)
+    errors = []
     for partition, store in open_partitions(state):
-        forgotten_after_ms = known_until_ms[partition] + window_sec * 1000
-        for key, value in store.items():
-            assert isinstance(key, bytes)
-            agent, name, content = parse_state_entry(key, value)
-            if not name.startswith(_JOB_PREFIX):
-                continue
-            job = msgspec.msgpack.decode(content, type=JobEntry)
-            if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in _NOT_RUN):
-                yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), _describe(job))
+        try:
+            yield from _find_in_partition(store, known_until_ms[partition] + window_sec * 1000)
+        except Exception as error:  # noqa: BLE001  # RocksDB raises plain exceptions; the other partitions still count
+            errors.append(error)
+    if errors:
+        raise ExceptionGroup("some partitions of the gate's old state are damaged", errors)
+
+
+def _find_in_partition(store: Rdict, forgotten_after_ms: int) -> Iterator[LostJob]:
+    for key, value in store.items():
+        assert isinstance(key, bytes)
+        agent, name, content = parse_state_entry(key, value)
+        if not name.startswith(_JOB_PREFIX):
+            continue
+        job = msgspec.msgpack.decode(content, type=JobEntry)
+        if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in _NOT_RUN):
+            yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), _describe(job))
 
 
 def _describe(job: JobEntry) -> str:
     """The gate does not learn when a job starts, so its states `queued` and `waiting` would mislead."""
     if job.phase == "granted":
-        return "granted, and perhaps started"
+        return GRANTED
     return "started, and its worker was lost" if job.attempt.lost and not job.outcome else get_job_state(job)
 
 

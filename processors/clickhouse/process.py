@@ -36,12 +36,12 @@ from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import DamagedState, Unavailable
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import STARTS
+from sluicegate.streams.contract.topics import RESULTS
 from sluicegate.streams.control.scopes import Loss
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.streams.losses.check import find_loss_in, report_jobs
 from sluicegate.streams.losses.copies import Copy, to_kafka_ends
-from sluicegate.streams.losses.lost_starts import LostJob, fetch_last_survivors_ms
+from sluicegate.streams.losses.lost_grants import LostJob, fetch_last_survivors_ms
 from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import set_aside
@@ -214,17 +214,17 @@ def check_server(settings: Settings, store: AuditStore) -> None:
     """Pause the tenant if a ClickHouse server is ahead of the log. Raises Unavailable if its rows predate a loss."""
     ends = to_kafka_ends(settings.tenant, store.read_progress())
     if ends and (loss := find_loss_in(settings, "projector", Copy("ClickHouse", store.read_last_measured_ms(), ends))):
-        report_jobs(settings, "projector", loss, "clickhouse", _find_lost_starts(settings, store, loss))
+        report_jobs(settings, "projector", loss, "clickhouse", _find_lost_grants(settings, store, loss))
         raise Unavailable(
             f"ClickHouse has rows from before the log lost records; rename the databases `{store.database}` and "
             f"`{store.raw_database}` to keep them as evidence, and create them again with `sluicegate clickhouse plan`"
         )
 
 
-def _find_lost_starts(settings: Settings, store: AuditStore, loss: Loss) -> Iterator[LostJob]:
+def _find_lost_grants(settings: Settings, store: AuditStore, loss: Loss) -> Iterator[LostJob]:
     with store.explain_failures():
-        for partition, known_until_ms in fetch_last_survivors_ms(settings, "projector", STARTS, loss).items():
-            yield from (LostJob(*names) for names in store.list_started_after(partition, known_until_ms))
+        for partition, known_until_ms in fetch_last_survivors_ms(settings, "projector", RESULTS, loss).items():
+            yield from (LostJob(*names) for names in store.list_granted_after(partition, known_until_ms))
 
 
 def serve_through_outages(

@@ -476,10 +476,10 @@ class AuditStore:
         sql = f"SELECT toUnixTimestamp64Milli(max(measured_at)) FROM `{self.raw_database}`.`{LOG_ENDS}`"
         return int(self._writer.query(sql).result_rows[0][0])
 
-    def list_started_after(self, partition: int, after_ms: int) -> list[tuple[str, str]]:
-        """Return the agent and the id of each job whose start was appended to a partition after this time."""
+    def list_granted_after(self, partition: int, after_ms: int) -> list[tuple[str, str]]:
+        """Return the agent and the id of each job whose grant was appended to a partition after this time."""
         sql = (
-            f"SELECT DISTINCT agent_id, job_id FROM `{self.raw_database}`.started "
+            f"SELECT DISTINCT agent_id, job_id FROM `{self.raw_database}`.granted "
             f"WHERE log_partition = {partition:d} AND toUnixTimestamp64Milli(log_timestamp) > {after_ms:d}"
         )
         return [(agent_id, job_id) for agent_id, job_id in self._writer.query(sql).result_rows]

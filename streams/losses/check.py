@@ -45,7 +45,7 @@ from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.log.reading import check_not_renumbered
 from sluicegate.streams.losses.copies import Copy, find_copies
 from sluicegate.streams.losses.evidence import ARCHIVE, FOLDER, get_evidence_folder, keep_evidence
-from sluicegate.streams.losses.lost_starts import STATE_PREFIX, LostJob, find_archived_starts, find_listed_earlier
+from sluicegate.streams.losses.lost_grants import STATE_PREFIX, LostJob, find_archived_grants, find_listed_earlier
 from sluicegate.streams.losses.offset_file import Ends
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -115,7 +115,7 @@ def check_before_start(
     if loss is not None:
         keep_evidence(settings, loss, _list_outdated(own, ahead, loss))
         if login == "projector" and (segments := get_evidence_folder(settings, loss) / ARCHIVE).exists():
-            report_jobs(settings, login, loss, ARCHIVE, find_archived_starts(settings, loss, segments))
+            report_jobs(settings, login, loss, ARCHIVE, find_archived_grants(settings, loss, segments))
         if lists_jobs and (forgotten := list(find_listed_earlier(settings, login, loss))):
             report_jobs(settings, login, loss, "earlier", forgotten)
         if not loss.is_resumed:

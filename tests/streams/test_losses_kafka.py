@@ -24,7 +24,7 @@ from sluicegate.processors.tree.process import TreeService
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
 from sluicegate.streams.contract.engine import OutputRecord, Record
-from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS, SNAPSHOTS, STARTS
+from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, OUTPUTS, SNAPSHOTS, STARTS
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.control.scopes import format_job_scope
@@ -50,7 +50,8 @@ pytestmark = pytest.mark.kafka
 
 WORKER = "worker.default"
 FAR = 1_000
-LOST_START = record(STARTS, 0, sample("Started", agent_id="bot", job_id="pay"))
+LOST_GRANT = record(DECISIONS, 0, sample("Granted", agent_id="bot", job_id="pay"))
+"""A job that its agent runs at once has no `Started`."""
 
 
 @pytest.fixture(scope="module")
@@ -146,6 +147,25 @@ def test_the_gates_state_reveals_the_loss_and_the_jobs_that_may_have_run(setting
     assert [loss.lists(f"job:bot/pay-{outcome}", now_ms()) for outcome in ("succeeded", "denied")] == [True, False]
 
 
+def test_a_damaged_partition_does_not_hide_the_jobs_of_another(settings: Settings) -> None:
+    """Each partition has a readable job and then a damaged one, so their order does not matter."""
+    for number in "01":
+        folder = settings.run_dir / "state" / "gate" / "0" / f"{settings.tenant}.gate" / "default" / number
+        folder.mkdir(parents=True)
+        with closing(RocksDBStorePartition(str(folder))) as files:
+            with files.begin() as transaction:
+                store = _QuixStore(transaction, b"bot")
+                store.set(f"job/a{number}", msgspec.msgpack.encode(JobEntry(phase="granted", job_hash="h")))
+                store.set("job/zz", b"damaged")
+            files.write_changelog_offset(FAR)
+    assert start(settings, "gate")
+    loss = read_control_state(settings).loss
+    assert loss is not None
+    write_job_list(settings, "0", loss, 0)
+    listed = (get_evidence_folder(settings, loss) / "jobs.0.txt").read_text()
+    assert [word for word in ("bot/a0", "bot/a1", "damaged") if word not in listed] == []
+
+
 def test_reading_an_old_state_does_not_make_it_look_recent(tmp_path: Path) -> None:
     """It must still be dropped, because it could bring deleted entries back."""
     folder = tmp_path / "0"
@@ -161,7 +181,7 @@ def test_reading_an_old_state_does_not_make_it_look_recent(tmp_path: Path) -> No
 def test_a_clickhouse_server_with_lost_rows_is_left_alone(settings: Settings, audit_store: AuditStore) -> None:
     """It pauses the tenant once, and gets no rows of the new history."""
     check_server(settings, audit_store)
-    project(audit_store, [LOST_START])
+    project(audit_store, [LOST_GRANT])
     names = ["topic", "partition", "projected_to", "log_end", "measured_at"]
     audit_store.insert(LOG_ENDS, names, [[STARTS], [0], [FAR], [FAR], [now_ms()]])
     for pauses in (("everything",), ()):
@@ -169,22 +189,22 @@ def test_a_clickhouse_server_with_lost_rows_is_left_alone(settings: Settings, au
             check_server(settings, audit_store)
         assert read_control_state(settings).pauses == pauses
         resume(settings)
-    assert_start_is_listed(settings)
+    assert_grant_is_listed(settings)
 
 
-def assert_start_is_listed(settings: Settings) -> None:
+def assert_grant_is_listed(settings: Settings) -> None:
     (listed,) = settings.run_dir.glob("lost-records/*/jobs.*.txt")
-    assert listed.read_text() == "bot/pay (last known state: started)\n"
+    assert listed.read_text() == "bot/pay (last known state: granted, and perhaps started)\n"
     loss = read_control_state(settings).loss
     assert loss is not None
     assert loss.lists("job:bot/pay", now_ms())
 
 
-def test_the_archive_lists_the_jobs_that_have_started(settings: Settings) -> None:
+def test_the_archive_lists_the_jobs_that_were_granted(settings: Settings) -> None:
     """The gate knows nothing of them if its state was restored together with Kafka."""
-    SegmentArchive(settings.archive_path).add((STARTS, 0), 0, FAR, [LOST_START])
+    SegmentArchive(settings.archive_path).add((DECISIONS, 0), 0, FAR, [LOST_GRANT])
     assert start(settings, "projector")
-    assert_start_is_listed(settings)
+    assert_grant_is_listed(settings)
     assert start(settings, "timers"), "a service without copies must not need the control state"
 
 

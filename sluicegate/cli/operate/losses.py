@@ -21,7 +21,7 @@ def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
         return
     from sluicegate.streams.losses.check import HOW_TO_CONTINUE, describe_loss
     from sluicegate.streams.losses.evidence import FOLDER, get_evidence_folder
-    from sluicegate.streams.losses.lost_starts import STATE_PREFIX
+    from sluicegate.streams.losses.lost_grants import STATE_PREFIX
 
     out.note(f"warning: {describe_loss(loss)}")
     folder = get_evidence_folder(settings, loss)

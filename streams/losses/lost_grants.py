@@ -1,7 +1,10 @@
-"""Find the jobs whose start is in a copy of the log, but no longer in the log itself.
+"""Find the jobs whose grant is in a copy of the log, but perhaps no longer in the log itself.
 
 The archive and a ClickHouse server are usually on other disks. They can therefore name these jobs even if the gate's
 state was restored together with Kafka. `processors/lost_jobs.py` has the gate's own list.
+
+Grants count instead of starts, because a job that its agent runs at once has no `Started`. They count from the log's
+last result on, because a starting gate may write to `job.decisions` before anybody has noticed the loss.
 """
 
 from __future__ import annotations
@@ -13,9 +16,9 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from sluicegate.schemas.codec import Codec
-from sluicegate.schemas.events import Started
+from sluicegate.schemas.events import Granted
 from sluicegate.streams.contract.registry import get_registry
-from sluicegate.streams.contract.topics import COMMANDS, STARTS
+from sluicegate.streams.contract.topics import COMMANDS, DECISIONS, RESULTS
 from sluicegate.streams.kafka.client import Tail
 from sluicegate.streams.log.copy import parse_record
 from sluicegate.streams.losses.copies import find_written_ms
@@ -27,6 +30,7 @@ if TYPE_CHECKING:
     from sluicegate.streams.control.scopes import Loss
     from sluicegate.streams.settings import Settings
 
+GRANTED: Final = "granted, and perhaps started"
 STATE_PREFIX: Final = " (last known state: "
 """What follows the name of a job in a list of jobs that may have run."""
 
@@ -36,7 +40,7 @@ class LostJob(NamedTuple):
 
     agent_id: str
     job_id: str
-    state: str = "started"
+    state: str = GRANTED
 
 
 def fetch_last_survivors_ms(settings: Settings, login: str, topic: str, loss: Loss) -> dict[int, int]:
@@ -54,15 +58,15 @@ def fetch_last_survivors_ms(settings: Settings, login: str, topic: str, loss: Lo
     return times_ms
 
 
-def find_archived_starts(settings: Settings, loss: Loss, folder: Path) -> Iterator[LostJob]:
-    """Yield the jobs with a lost start in the segments that were cut off the archive and moved to ``folder``."""
+def find_archived_grants(settings: Settings, loss: Loss, folder: Path) -> Iterator[LostJob]:
+    """Yield the jobs with a lost grant in the segments that were cut off the archive and moved to ``folder``."""
     codec = Codec(get_registry(settings.registry_url))
-    for partition, known_until_ms in fetch_last_survivors_ms(settings, "projector", STARTS, loss).items():
-        for segment in folder.glob(f"{STARTS}/{partition}/*.gz"):
+    for partition, known_until_ms in fetch_last_survivors_ms(settings, "projector", RESULTS, loss).items():
+        for segment in folder.glob(f"{DECISIONS}/{partition}/*.gz"):
             with gzip.open(segment) as lines:
                 for record in map(parse_record, map(json.loads, lines)):
                     event = codec.decode_or_none(record.value)
-                    if isinstance(event, Started) and record.timestamp_ms > known_until_ms:
+                    if isinstance(event, Granted) and record.timestamp_ms > known_until_ms:
                         yield LostJob(event.agent_id, event.job_id)
 
 
