@@ -80,6 +80,7 @@ from sluicegate.streams.process.watchdog import STOP_SEC_MAX, Watchdog
 if TYPE_CHECKING:
     from sluicegate.processors.base.context import Processor
     from sluicegate.processors.tree.proof import Proof
+    from sluicegate.streams.control.scopes import Loss
     from sluicegate.streams.log.notes import NoteKey
     from sluicegate.streams.process.health import Health
     from sluicegate.streams.settings import Settings
@@ -218,7 +219,14 @@ class RunningService:
         if os.environ.get(LOG_INTACT_VARIABLE):
             return True
         states = find_step_states(self.settings, self.name, self.instance) if self.name in STEPS else []
-        return check_before_start(self.settings, SERVICES[self.name].login, self.instance, self._stop, states)
+        login = SERVICES[self.name].login
+        list_jobs = self._list_lost_jobs if login in ("gate", "projector") else None
+        return check_before_start(self.settings, login, self.instance, self._stop, states, list_jobs)
+
+    def _list_lost_jobs(self, loss: Loss) -> None:
+        from sluicegate.processors.lost_jobs import write_job_lists
+
+        write_job_lists(self.settings, SERVICES[self.name].login, self.instance, loss)
 
     def _get_health(self) -> Health:
         from sluicegate.streams.process.health import Health
@@ -334,12 +342,7 @@ def start_step(service: RunningService) -> None:
         reaches_all = control.is_fresh() and control.key_probe.is_healthy
         return status if reaches_all else msgspec.structs.replace(status, ready=False)
 
-    state = control.current().state  # read the whole control log before taking any partitions
-    if name == "gate" and state.loss is not None:
-        from sluicegate.processors.lost_jobs import write_job_list
-
-        write_job_list(settings, service.instance, state.loss, state.settings.idempotency_window_sec)
-        control.reader.refresh()  # the first intent must be compared with that list
+    control.current()  # read the whole control log before taking any partitions
     WATCHDOG.watch(lambda: step.timer.measure_sec(otherwise=engine.iteration_sec))
     service.announce(status)
     service.listen_for_stop(engine.stop)

@@ -17,6 +17,7 @@ import os
 import re
 import shlex
 from contextlib import suppress
+from itertools import permutations
 from pathlib import Path
 from typing import Annotated, Any, Final, Literal
 
@@ -442,6 +443,9 @@ class Settings(BaseSettings):
             "clickhouse_cluster": (bool(self.clickhouse_dsn), "your own ClickHouse in `clickhouse_dsn`"),
             "content_retention_days": (self.sealing != "none", "`sealing`, since only encrypted content can be erased"),
         }
+        for service in ("web", "api"):
+            for name, other in permutations((f"{service}_tls_cert", f"{service}_tls_key")):
+                requirements[name] = (getattr(self, other) is not None, f"`{other}`")
         for name, (is_met, requirement) in requirements.items():
             if not is_met and getattr(self, name) != type(self).model_fields[name].default:
                 raise BadInput(f"setting `{name}` needs {requirement}; set that too, or remove `{name}`")

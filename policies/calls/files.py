@@ -221,6 +221,7 @@ def _may_expand_to(name: str, glob: Glob) -> bool:
     # A shell's `*` does not match a leading dot.
     if glob.pattern.startswith(".") and not name.startswith((".", "[")):
         return False
+    spend(name.count("[") * len(name) // 20)  # each open bracket is followed to the end
     if "[:" in name or "[^" in name:
         # fnmatch does not know `[[:alpha:]]` and `[^x]`, so each pair of brackets counts as any one character.
         name = re.sub(r"\[[!^]?\]?(?:\[:\w+:\]|[^\]])*\]", "?", name)

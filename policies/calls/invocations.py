@@ -76,7 +76,7 @@ These are options that commonly make it do more (`-f`, `--all`), act elsewhere (
 addresses (`ann@host`, `10.0.0.1`), and assignments (`env=prod`).
 """
 _SUBCOMMAND_WORDS_MAX: Final = 2
-_READS_OWN_INPUT: Final = re.compile(r"\b(?:read|head|od|xxd|hexdump)\b.*\n.")
+_READS_OWN_INPUT: Final = re.compile(r"(?m)^(?>.*?\b(?:read|head|od|xxd|hexdump)\b).*\n.")
 """Finds a command such as `head -c 1` that can consume the start of the next line of a script."""
 _INERT_KINDS: Final = ("unknown_program", "unknown_usage", "unknown_variable", "outside_argument")
 """What prose and subcommands often yield if they are read as a command, as `set viewport 800` does."""

@@ -20,6 +20,7 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 
 from sluicegate.policies.calls.programs import SAFE_WORD, UNKNOWN, Value
+from sluicegate.policies.parsing.work import spend
 
 _SED_REGEX: Final = r"(?>(?:\\.|[^\\/\n])*)"
 r"""Matches the text between two slashes, such as `a\/b` in `/a\/b/`."""
@@ -85,6 +86,7 @@ def _has_open_bracket(regex: str) -> bool:
 
     Versions of sed and awk disagree on whether such a slash ends the expression, and so on what the commands are.
     """
+    spend(regex.count("[") * len(regex) // 20)  # each open bracket is followed to the end
     return "[" in _ESCAPE_OR_BRACKETS.sub("", regex)
 
 

@@ -61,7 +61,7 @@ _OPEN, _COMMA, _CLOSE, _EMPTY = "\ue003", "\ue004", "\ue005", "\ue006"
 """
 _MARK_BRACES: Final = str.maketrans("{,}", _OPEN + _COMMA + _CLOSE)
 _UNMARK: Final = str.maketrans(_OPEN + _COMMA + _CLOSE, "{,}", _EMPTY)
-_BRACES: Final = re.compile(f"{_OPEN}([^{_OPEN}{_CLOSE}]*(?:{_COMMA}|\\.\\.)[^{_OPEN}{_CLOSE}]*){_CLOSE}")
+_BRACES: Final = re.compile(f"{_OPEN}((?>[^{_OPEN}{_CLOSE}]*?(?:{_COMMA}|\\.\\.))[^{_OPEN}{_CLOSE}]*){_CLOSE}")
 """Matches `{a,b}` or `{1..3}` once its signs are replaced by the placeholders, and captures the inside."""
 _ASSIGNED_NAME: Final = re.compile(r"([A-Za-z_]\w*)(\+?)=", re.ASCII)
 """Matches the start of an assignment, `name=` or `name+=`."""
@@ -959,7 +959,7 @@ def _expand_braces(text: str) -> list[str]:
     # The pieces alternate between text outside and inside braces: `a{b,c}d` gives `a`, `b,c` and `d`.
     pieces = _BRACES.split(text)
     outside = "".join(pieces[::2])
-    has_outer_list = re.search(f"{_OPEN}.*{_COMMA}.*{_CLOSE}", outside, re.DOTALL) is not None
+    has_outer_list = _CLOSE in outside.partition(_OPEN)[2].partition(_COMMA)[2]
     has_stray_brace = len(pieces) > 1 and (_OPEN in outside or _CLOSE in outside)
     if has_outer_list or has_stray_brace:
         return [UNKNOWN, UNKNOWN]

@@ -48,7 +48,7 @@ r"""Finds text that a server may read differently than sqlglot.
 Examples are control characters, `\'` (an escape only with some settings), `/*! ... */` (MySQL runs this comment),
 `{{ ... }}` and `{# ... #}` (sqlglot takes them for templates), and Unicode escapes after `U&'`.
 """
-_DIALECT_SPECIFIC: Final = re.compile(r"[#`\\]|\$\w*\$|--\S|//|'''|\"\"\"|\[[^\]]*['\"]")
+_DIALECT_SPECIFIC: Final = re.compile(r"[#`\\]|\$\w*\$|--\S|//|'''|\"\"\"|\[[^\[\]]*['\"]")
 """Finds quotes and comments that only some dialects have: `#`, a backtick, `$$`, `--x`, `//`, triple quotes, `[a']`."""
 _NESTED_COMMENT: Final = re.compile(r"/\*(?:(?!\*/).)*?/\*", re.DOTALL)
 """Finds a comment that starts inside another, as in `/* a /* b */`. Servers disagree on where it ends."""
@@ -58,7 +58,7 @@ _EXPLAIN: Final = re.compile(
 )
 """Matches the prefix of an explained statement, such as `EXPLAIN ANALYZE ` or `EXPLAIN (FORMAT JSON) `."""
 _ONLY_READS: Final = re.compile(
-    r"(?i)show\s+[\w\s.`\"]+(?:like\s+'[\w%]*')?|(?:describe|desc)\s+(?:table\s+)?[\w.`\"]+|"
+    r"(?i)show\s[\w\s.`\"]+(?:like\s+'[\w%]*')?|(?:describe|desc)\s+(?:table\s+)?[\w.`\"]+|"
     r"pragma\s+(?:table_x?info|index_(?:list|info)|foreign_key_list)\s*\([\w'\" ]*\)|pragma\s+(?:table|database)_list|"
     r"(?:begin|start\s+transaction)(?:\s+transaction)?(?:\s+read\s+only)?|rollback|"
     r"set\s+(?:local\s+)?statement_timeout\s*(?:=|to)\s*'?\w+'?"
@@ -69,7 +69,7 @@ _CLIENT_COMMAND: Final = re.compile(
     r"\.(?:headers (?:on|off)|mode \w+)"
 )
 r"""Matches harmless commands of `psql` and `sqlite3`, such as `\dt`, `\d+ orders` and `.tables`."""
-_MYSQL_CLIENT_COMMAND: Final = re.compile(r"(?im)^\s*(?:system|source|delimiter|tee|pager)\b")
+_MYSQL_CLIENT_COMMAND: Final = re.compile(r"(?im)^[^\S\n]*(?:system|source|delimiter|tee|pager)\b")
 """Finds a line that the `mysql` client handles itself, such as `system rm -rf src`."""
 _SECRET_TABLES: Final = frozenset(
     "pg_shadow pg_authid pg_user_mapping pg_user_mappings pg_subscription user_mapping_options decrypted_secrets "

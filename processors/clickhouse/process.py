@@ -47,6 +47,8 @@ from sluicegate.streams.process.deadline import Deadline
 from sluicegate.streams.process.derived_state import set_aside
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
@@ -214,17 +216,32 @@ def check_server(settings: Settings, store: AuditStore) -> None:
     """Pause the tenant if a ClickHouse server is ahead of the log. Raises Unavailable if its rows predate a loss."""
     ends = to_kafka_ends(settings.tenant, store.read_progress())
     if ends and (loss := find_loss_in(settings, "projector", Copy("ClickHouse", store.read_last_measured_ms(), ends))):
-        report_jobs(settings, "projector", loss, "clickhouse", _find_lost_grants(settings, store, loss))
+        known_until_ms = fetch_last_survivors_ms(settings, "projector", RESULTS, loss)
+        report_jobs(settings, "projector", loss, "clickhouse", _find_lost_grants(store, known_until_ms))
         raise Unavailable(
             f"ClickHouse has rows from before the log lost records; rename the databases `{store.database}` and "
             f"`{store.raw_database}` to keep them as evidence, and create them again with `sluicegate clickhouse plan`"
         )
 
 
-def _find_lost_grants(settings: Settings, store: AuditStore, loss: Loss) -> Iterator[LostJob]:
+def find_grants_in_evidence(settings: Settings, loss: Loss, folder: Path) -> Iterator[LostJob]:
+    """Yield the jobs with a lost grant in the data folder of an embedded ClickHouse that was kept as evidence.
+
+    Raises OSError if ClickHouse cannot read the folder, and Unavailable if Kafka does not answer.
+    """
+    database = get_database_name(settings.tenant)
+    known_until_ms = fetch_last_survivors_ms(settings, "projector", RESULTS, loss)
+    try:
+        with run_embedded(folder, database) as dsn, contextlib.closing(AuditStore(dsn, database)) as store:
+            yield from _find_lost_grants(store, known_until_ms)
+    except Unavailable as error:  # trying again would not help, and the projector must still start
+        raise OSError(str(error)) from error
+
+
+def _find_lost_grants(store: AuditStore, known_until_ms: dict[int, int]) -> Iterator[LostJob]:
     with store.explain_failures():
-        for partition, known_until_ms in fetch_last_survivors_ms(settings, "projector", RESULTS, loss).items():
-            yield from (LostJob(*names) for names in store.list_granted_after(partition, known_until_ms))
+        for partition, at_ms in known_until_ms.items():
+            yield from (LostJob(*names) for names in store.list_granted_after(partition, at_ms))
 
 
 def serve_through_outages(

@@ -646,7 +646,7 @@ def main(
             return restore_state(settings, codec, deliveries, restored_builder)
 
         app = make_app(config)
-        start_from(app, lambda partition: start_offsets.get(partition, 0))
+        start_from(app, lambda partition: (0, start_offsets.get(partition, 0)))
         return NotifyService(app, codec, settings.tenant, document, channels, builder, read, titles)
 
     asyncio.run(serve(make, listen_for_stop, on_start))

@@ -165,10 +165,10 @@ class TimerService:
         self.table.on_recover(self._on_recovered)
         self.app.on_partitions_revoked.connect(self._on_revoked, weak=False)
 
-    def _find_start(self, partition: int) -> int:
-        """Return the offset of the last stored request. Reading it again corrects the group's offset, and its lag."""
+    def _find_start(self, partition: int) -> tuple[int, int]:
+        """Return the position of the last stored request. Reading it again corrects the group's offset, and its lag."""
         schedule = self._schedules.get(partition)
-        return 0 if schedule is None else schedule.folded_offset
+        return (0, 0) if schedule is None else schedule.position
 
     async def _enqueue(self, event: EventT[Any]) -> None:
         while len(self._inbox) >= INBOX_REQUESTS_MAX:
@@ -244,6 +244,7 @@ class TimerService:
             partition=message.partition,
             offset=message.offset,
             after_control_offset=request.after_control_offset,
+            appended_at_ms=round(message.timestamp * 1000),
         )
 
     def _refuse(self, message: Any, reason: str) -> None:

@@ -11,10 +11,11 @@
     >>> schedule.fold(timer)  # the same request, read again, changes nothing
     []
 
-The caller stores the returned writes. Each timer is stored under the partition and offset of its request. Writing it
-twice therefore changes nothing, and deleting it cannot delete a newer request for the same timer.
+The caller stores the returned writes. Each timer is stored under the partition and the *position* of its request, which
+is its append time and its offset. Writing it twice therefore changes nothing, and deleting it cannot delete a newer
+request for the same timer. The offset alone would not do, because Kafka uses an offset again after it has lost records.
 
-Before a fired timer is deleted, the *mark* is written, which is the last processed offset. After a crash, the mark
+Before a fired timer is deleted, the *mark* is written, which is the last processed position. After a crash, the mark
 shows that a request which is read again is old, although its timer is gone.
 """
 
@@ -32,7 +33,8 @@ from sluicegate.schemas.events import Command, Event
 
 CYCLE_TIMERS_MAX: Final = 500
 """How many timers one cycle of the timer service fires at most."""
-_ENTRY: Final = struct.Struct(">cIQ")
+_ENTRY: Final = struct.Struct(">cIQQ")
+_POSITION: Final = struct.Struct(">qq")
 _MARK: Final = struct.Struct(">cI")
 _ENTRY_KIND: Final = b"r"
 _MARK_KIND: Final = b"m"
@@ -73,6 +75,7 @@ class Timer(msgspec.Struct, frozen=True, array_like=True):
     partition: int
     offset: int
     after_control_offset: int | None = None
+    appended_at_ms: int = 0
 
     @property
     def name(self) -> TimerName:
@@ -82,7 +85,7 @@ class Timer(msgspec.Struct, frozen=True, array_like=True):
     @property
     def storage_key(self) -> bytes:
         """The key under which the timer is stored."""
-        return _ENTRY.pack(_ENTRY_KIND, self.partition, self.offset)
+        return _ENTRY.pack(_ENTRY_KIND, self.partition, self.appended_at_ms, self.offset)
 
 
 class TimerSchedule:
@@ -90,9 +93,9 @@ class TimerSchedule:
 
     def __init__(self, partition: int) -> None:
         self.partition = partition
-        self.folded_offset = -1
-        """The highest request offset processed so far."""
-        self._stored_mark = -1
+        self.position = (0, -1)
+        """The append time, in ms since the epoch, and the offset of the last request that was processed."""
+        self._stored_mark = self.position
         self._wake_offset = -1
         self._open: dict[TimerName, Timer] = {}
         self._heap: list[tuple[int, int, TimerName]] = []
@@ -112,9 +115,12 @@ class TimerSchedule:
         """
         if timer.partition != self.partition:
             raise InvariantBroken(f"a request of partition {timer.partition} was given to partition {self.partition}")
-        if timer.offset <= self.folded_offset:
+        last_ms, last_offset = self.position
+        if timer.offset <= last_offset and timer.appended_at_ms <= last_ms:
             return []
-        self.folded_offset = timer.offset
+        if timer.appended_at_ms < last_ms:  # Kafka's clock was set back, but positions must keep their order
+            timer = msgspec.structs.replace(timer, appended_at_ms=last_ms)
+        self.position = (timer.appended_at_ms, timer.offset)
         replaced = self._put(timer)
         writes: list[Write] = [(timer.storage_key, msgspec.msgpack.encode(timer))]
         if replaced is not None:
@@ -127,18 +133,18 @@ class TimerSchedule:
         Returns the deletions that a crash left undone.
         """
         leftovers: list[Write] = []
-        for storage_key in sorted(entries):  # by offset, so that the newer comes later
+        for storage_key in sorted(entries):  # by position, so that the newer comes later
             value = entries[storage_key]
             if storage_key[:1] == _MARK_KIND:
-                self._stored_mark = int.from_bytes(value, "big", signed=True)
-                self.folded_offset = max(self.folded_offset, self._stored_mark)
+                self._stored_mark = _POSITION.unpack(value)
+                self.position = max(self.position, self._stored_mark)
                 continue
             timer = msgspec.msgpack.decode(value, type=Timer)
             if timer.storage_key != storage_key:
                 raise InvariantBroken(
                     f"the stored timer `{storage_key.hex()}` belongs to another key; find out what wrote it"
                 )
-            self.folded_offset = max(self.folded_offset, timer.offset)
+            self.position = max(self.position, (timer.appended_at_ms, timer.offset))
             replaced = self._put(timer)
             if replaced is not None:
                 leftovers.append((replaced.storage_key, None))
@@ -177,10 +183,10 @@ class TimerSchedule:
             if self._open.get(timer.name) == timer:
                 del self._open[timer.name]
                 deletions.append((timer.storage_key, None))
-        if not deletions or self._stored_mark == self.folded_offset:
+        if not deletions or self._stored_mark == self.position:
             return deletions
-        self._stored_mark = self.folded_offset
-        mark = (_MARK.pack(_MARK_KIND, self.partition), self.folded_offset.to_bytes(8, "big", signed=True))
+        self._stored_mark = self.position
+        mark = (_MARK.pack(_MARK_KIND, self.partition), _POSITION.pack(*self.position))
         return [mark, *deletions]
 
     def peek_next_ms(self) -> int | None:

@@ -103,6 +103,13 @@ class _ConsumerThread(AIOKafkaConsumerThread):
         """
         return await super().getmany(None if active_partitions is None else set(active_partitions), timeout)
 
+    async def find_offset_after(self, tp: TP, at_ms: int) -> int:
+        """Return the offset of the first record that was appended after this time, or else the partition's end."""
+        consumer = self._ensure_consumer()
+        (end,) = (await self.call_thread(consumer.end_offsets, [tp])).values()
+        (found,) = (await self.call_thread(consumer.offsets_for_times, {tp: at_ms + 1})).values()
+        return int(end if found is None else found.offset)
+
 
 class _Consumer(FaustConsumer):
     """Faust's consumer, with fixes for three offset bugs.
@@ -125,7 +132,12 @@ class _Consumer(FaustConsumer):
         if not inputs:
             return
         find_start, first_offsets = cast("_App", self.app).find_start, await self.earliest_offsets(*inputs)
-        offsets = {tp: max(first_offsets[tp], find_start(tp.partition)) for tp in inputs}
+        offsets = {}
+        for tp in inputs:
+            at_ms, offset = find_start(tp.partition)
+            if at_ms:
+                offset = min(offset, await cast("_ConsumerThread", self._thread).find_offset_after(tp, at_ms))
+            offsets[tp] = max(first_offsets[tp], offset)
         self._committed_offset.update({tp: offset or None for tp, offset in offsets.items()})
         await self.seek_wait(offsets)
 
@@ -151,7 +163,7 @@ class _Transport(FaustTransport):
 
 
 class _App(faust.App):
-    find_start: Callable[[int], int] = staticmethod(lambda _partition: 0)
+    find_start: Callable[[int], tuple[int, int]] = staticmethod(lambda _partition: (0, 0))
 
     def _new_transport(self) -> FaustTransport:
         return _Transport(self.conf.broker_consumer, self)
@@ -198,8 +210,12 @@ def make_app(config: FaustConfig) -> faust.App:
     return app
 
 
-def start_from(app: faust.App, find_start: Callable[[int], int]) -> None:
-    """Let ``find_start`` name the first offset to read in each partition. It is called after tables have recovered."""
+def start_from(app: faust.App, find_start: Callable[[int], tuple[int, int]]) -> None:
+    """Let ``find_start`` name the first record to read in each partition. It is called after tables have recovered.
+
+    It returns the record's append time, in ms since the epoch, and its offset. If a newer record has a lower offset,
+    because Kafka has lost records, reading starts there instead. With the time 0, only the offset counts.
+    """
     cast("_App", app).find_start = find_start
 
 

@@ -17,7 +17,7 @@ import logging
 import threading
 import time
 import uuid
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -44,8 +44,8 @@ from sluicegate.streams.keys.folder import OVERSIGHT, load_service_signer
 from sluicegate.streams.keys.identity import strip_member
 from sluicegate.streams.log.reading import check_not_renumbered
 from sluicegate.streams.losses.copies import Copy, find_copies
-from sluicegate.streams.losses.evidence import ARCHIVE, FOLDER, get_evidence_folder, keep_evidence
-from sluicegate.streams.losses.lost_grants import STATE_PREFIX, LostJob, find_archived_grants, find_listed_earlier
+from sluicegate.streams.losses.evidence import get_evidence_folder, keep_evidence
+from sluicegate.streams.losses.lost_grants import STATE_PREFIX, LostJob
 from sluicegate.streams.losses.offset_file import Ends
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -84,11 +84,17 @@ def describe_loss(loss: Loss) -> str:
 
 
 def check_before_start(
-    settings: Settings, login: str, instance: str, stop: threading.Event, states: Sequence[Copy] = ()
+    settings: Settings,
+    login: str,
+    instance: str,
+    stop: threading.Event,
+    states: Sequence[Copy] = (),
+    list_jobs: Callable[[Loss], None] | None = None,
 ) -> bool:
     """Check the log for a starting service or worker, and set its outdated copies aside.
 
-    ``states`` are the state stores of the service, if it is a step.
+    ``states`` are the state stores of the service, if it is a step. If the log has ever lost records, ``list_jobs`` is
+    called with the latest loss after the copies were set aside.
 
     If this host cannot report a loss that it has found, the call blocks until somebody else has, because a restart
     would not help. It returns False if ``stop`` is set meanwhile. Raises BadInput for a renumbered log, and Unavailable
@@ -100,9 +106,7 @@ def check_before_start(
     own = [*states, *find_copies(settings, login, instance)]
     others = [copy for copy in find_copies(settings) if copy not in own] if lets_jobs_run else []
     ahead = find_ahead(settings, login, [*own, *others])
-    lists_jobs = login in ("gate", "projector")
-    may_lack_job_list = lists_jobs and (settings.run_dir / FOLDER).exists()
-    if not (own or ahead or may_lack_job_list):
+    if not (own or ahead or list_jobs):
         return True
     while True:
         try:
@@ -114,10 +118,8 @@ def check_before_start(
                 return False
     if loss is not None:
         keep_evidence(settings, loss, _list_outdated(own, ahead, loss))
-        if login == "projector" and (segments := get_evidence_folder(settings, loss) / ARCHIVE).exists():
-            report_jobs(settings, login, loss, ARCHIVE, find_archived_grants(settings, loss, segments))
-        if lists_jobs and (forgotten := list(find_listed_earlier(settings, login, loss))):
-            report_jobs(settings, login, loss, "earlier", forgotten)
+        if list_jobs is not None:
+            list_jobs(loss)
         if not loss.is_resumed:
             log.error("%s; %s", describe_loss(loss), HOW_TO_CONTINUE)
     return True

@@ -47,7 +47,7 @@ _OWN_TABLES_SQL: Final = """
 CREATE TABLE offsets(topic TEXT, part INTEGER, next INTEGER, PRIMARY KEY (topic, part)) WITHOUT ROWID;
 CREATE TABLE source(name TEXT, gaps INTEGER);
 """
-_CHECKSUM_BYTES: Final = 4
+CHECKSUM_BYTES: Final = 4
 _DAMAGE_TEXTS: Final = ("no such table", "no such index", "Could not decode to UTF-8", "malformed JSON")
 """Errors without a code of their own. The first two come from a file that was emptied while it was in use."""
 _REBUILDING: Final = "the local copy of the log is damaged and is being rebuilt; try again in a moment"
@@ -55,7 +55,7 @@ _REBUILDING: Final = "the local copy of the log is damaged and is being rebuilt;
 
 def add_checksum(content: bytes) -> bytes:
     """Return a blob for `SqliteStore.check`. SQLite has no checksums, so it does not notice a changed byte."""
-    return zlib.crc32(content).to_bytes(_CHECKSUM_BYTES) + content
+    return zlib.crc32(content).to_bytes(CHECKSUM_BYTES) + content
 
 
 def encode_row(value: object) -> bytes:
@@ -93,7 +93,7 @@ class SqliteStore:
 
     def __init__(self, folder: Path, tables: str, layout: object, *, name: str = "", leaves_space: bool = True) -> None:
         self._tables, self._leaves_space = tables, leaves_space
-        self._layout = zlib.crc32(repr([_OWN_TABLES_SQL, tables, layout, _CHECKSUM_BYTES]).encode()) >> 1
+        self._layout = zlib.crc32(repr([_OWN_TABLES_SQL, tables, layout, CHECKSUM_BYTES]).encode()) >> 1
         self._lock_file, self.path = _lock_free_file(folder, name)
         self._writing, self._replacing = threading.RLock(), threading.Lock()
         self._reader = threading.local()
@@ -189,7 +189,7 @@ class SqliteStore:
 
     def check(self, blob: object) -> bytes:
         """Return the content of a blob from `add_checksum`. Raises DamagedState if it has changed."""
-        if not isinstance(blob, bytes) or add_checksum(content := blob[_CHECKSUM_BYTES:]) != blob:
+        if not isinstance(blob, bytes) or add_checksum(content := blob[CHECKSUM_BYTES:]) != blob:
             raise self.report_damage("a row has a wrong checksum")
         return content
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import secrets
 from itertools import islice
 
 from tests.bench.figures import BenchResults, TextBlock, build_figure
@@ -14,9 +15,8 @@ def measure(results: BenchResults, *, rounds: int, count: int) -> None:
     """Try ``count`` inputs in each round, and report the worst of each round."""
     for kind in set(KINDS):  # loads the parsers and the detectors
         measure_step_sec(CostlyInput(kind, "", ("1\n",), 10))
-    worst = [
-        max((measure_step_sec(one), one) for one in islice(generate_inputs(seed), count)) for seed in range(rounds)
-    ]
+    seeds = [secrets.randbits(32) for _ in range(rounds)]  # fixed seeds would only find what is already fixed
+    worst = [max((measure_step_sec(one), one) for one in islice(generate_inputs(seed), count)) for seed in seeds]
     results.figures.append(
         build_figure(
             f"CPU time of a shared step for the worst of {count} fuzzed records",

@@ -49,6 +49,8 @@ def test_an_option_refuses_a_url_as_a_path(command: str, capsys: pytest.CaptureF
         "security_protocol: sasl_ssl\nbootstrap: nowhere:1",
         "sasl_mechanism: PLAIN",
         "replication: 3",
+        "api_tls_key: key.pem",
+        "web_tls_cert: cert.pem",
         "replication: 0\nbootstrap: nowhere:1",
         "ssl_ca_location: ca.pem\nbootstrap: nowhere:1",
         "clickhouse_cluster: audit",

@@ -6,12 +6,14 @@ import base64
 import json
 import random
 import subprocess
+from collections.abc import Callable
+from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
 import pytest
 
-from sluicegate.policies.calls import shell_syntax
+from sluicegate.policies.calls import invocations, scripts, shell, shell_syntax, sql
 from sluicegate.policies.calls.command_scopes import has_harmful_argument
 from sluicegate.policies.calls.files import make_place
 from sluicegate.policies.parsing.work import Budget, OverBudget
@@ -55,6 +57,25 @@ def test_wildcards_against_deep_folders_exceed_the_budget() -> None:
 def test_a_long_argument_is_searched_for_an_address_in_linear_time() -> None:
     """The search took cubic time, so this test would not have ended within an hour."""
     assert not has_harmful_argument([f"{'a' * 20_000}@{'a' * 20_000}"], ())
+
+
+@pytest.mark.parametrize(
+    ("search", "start", "piece"),
+    [
+        (sql._DIALECT_SPECIFIC.search, "", "["),
+        (sql._ONLY_READS.fullmatch, "show", " "),
+        (sql._MYSQL_CLIENT_COMMAND.search, "", "\n"),
+        (invocations._READS_OWN_INPUT.search, "", " read"),
+        (shell._expand_braces, shell._OPEN, shell._COMMA),
+        (shell._expand_braces, "", shell._OPEN + shell._COMMA),
+        (scripts._has_open_bracket, "", "["),
+    ],
+    ids=range(7),
+)
+def test_a_repeated_character_takes_linear_time(search: Callable[[str], object], start: str, piece: str) -> None:
+    """Each search took quadratic or cubic time without counting it, so this test would have run into its timeout."""
+    with suppress(OverBudget), Budget():
+        search(f"{start}{piece * 500_000}!")
 
 
 def test_a_binary_diff_passes_but_hides_no_secret(tmp_path: Path) -> None:

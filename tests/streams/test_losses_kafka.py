@@ -6,6 +6,7 @@ import os
 import threading
 from collections.abc import Callable
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -13,13 +14,17 @@ import pytest
 from quixstreams.state.rocksdb import RocksDBStorePartition
 
 from sluicegate.admin.verify_log import compare_with_copies
+from sluicegate.api.jobs.index import JobIndex
+from sluicegate.api.jobs.job import Entry
 from sluicegate.clients.operator import Operator, read_control_state
 from sluicegate.grants.control import start_control_reader
+from sluicegate.processors.clickhouse.ddl import build_ddl
+from sluicegate.processors.clickhouse.embedded import run_embedded
 from sluicegate.processors.clickhouse.process import check_server
-from sluicegate.processors.clickhouse.store import AuditStore
+from sluicegate.processors.clickhouse.store import AuditStore, get_database_name
 from sluicegate.processors.clickhouse.tables import LOG_ENDS
 from sluicegate.processors.gate.state import JobEntry
-from sluicegate.processors.lost_jobs import write_job_list
+from sluicegate.processors.lost_jobs import write_job_lists
 from sluicegate.processors.tree.process import TreeService
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
@@ -82,7 +87,8 @@ def start(settings: Settings, login: str, instance: str = "0") -> bool:
     stop = threading.Event()
     stop.set()
     states = find_step_states(settings, login, instance) if login in STEPS else []
-    return check.check_before_start(settings, login, instance, stop, states)
+    list_jobs = partial(write_job_lists, settings, login, instance) if login in ("gate", "projector") else None
+    return check.check_before_start(settings, login, instance, stop, states, list_jobs)
 
 
 def write_starts(settings: Settings, end: int = FAR, instance: str = "0") -> None:
@@ -132,14 +138,13 @@ def test_the_gates_state_reveals_the_loss_and_the_jobs_that_may_have_run(setting
     with closing(RocksDBStorePartition(str(folder))) as files:
         with files.begin() as transaction:
             for outcome in ("succeeded", "denied"):
-                entry = JobEntry(phase="closed", job_hash="h", outcome=outcome, forget_at_ms=1)
+                entry = JobEntry(phase="closed", job_hash="h", outcome=outcome, forget_at_ms=now_ms())
                 _QuixStore(transaction, b"bot").set(f"job/pay-{outcome}", msgspec.msgpack.encode(entry))
         files.write_changelog_offset(FAR)
     assert start(settings, "gate")
     loss = read_control_state(settings).loss
     assert loss is not None
     assert not folder.exists()
-    write_job_list(settings, "0", loss, 0)
     listed = (get_evidence_folder(settings, loss) / "jobs.0.txt").read_text()
     assert listed == "bot/pay-succeeded (last known state: succeeded)\n"
     loss = read_control_state(settings).loss
@@ -161,7 +166,6 @@ def test_a_damaged_partition_does_not_hide_the_jobs_of_another(settings: Setting
     assert start(settings, "gate")
     loss = read_control_state(settings).loss
     assert loss is not None
-    write_job_list(settings, "0", loss, 0)
     listed = (get_evidence_folder(settings, loss) / "jobs.0.txt").read_text()
     assert [word for word in ("bot/a0", "bot/a1", "damaged") if word not in listed] == []
 
@@ -206,6 +210,26 @@ def test_the_archive_lists_the_jobs_that_were_granted(settings: Settings) -> Non
     assert start(settings, "projector")
     assert_grant_is_listed(settings)
     assert start(settings, "timers"), "a service without copies must not need the control state"
+
+
+def test_the_agent_apis_index_lists_the_jobs_that_were_granted(settings: Settings) -> None:
+    """It can be the only copy that was not restored."""
+    with closing(JobIndex(settings.run_dir / "state" / "api" / "0" / f"{settings.tenant}.0.sqlite", CODEC)) as index:
+        index.resume(f"cluster {settings.tenant} ", {})
+        index.add([("bot", "pay", Entry(LOST_GRANT, CODEC.decode(LOST_GRANT.value)))], {(DECISIONS, 0): FAR}, 0)
+    assert start(settings, "gate")
+    assert_grant_is_listed(settings)
+
+
+def test_the_embedded_clickhouse_lists_the_jobs_that_were_granted(settings: Settings) -> None:
+    """Its folder is kept as evidence, and is read there."""
+    folder, database = settings.run_dir / "clickhouse", get_database_name(settings.tenant)
+    with run_embedded(folder, database) as dsn, closing(AuditStore(dsn, database)) as store:
+        store.prepare(build_ddl(database))
+        project(store, [LOST_GRANT])
+    OffsetFile(folder, settings.tenant).update({(DECISIONS, 0): FAR})
+    assert start(settings, "projector")
+    assert_grant_is_listed(settings)
 
 
 def test_a_second_restore_keeps_the_jobs_of_the_first(settings: Settings) -> None:

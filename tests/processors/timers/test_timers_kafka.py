@@ -26,6 +26,7 @@ from confluent_kafka import (
 from confluent_kafka.admin import AclBindingFilter, AclOperation, AclPermissionType, ResourcePatternType, ResourceType
 
 from sluicegate.infra.admin import connect_admin
+from sluicegate.processors.timers.schedule import Timer, TimerSchedule
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Command, TimerFired, TimerRequest
 from sluicegate.streams.contract.changelog import TIMERS_CHANGELOG
@@ -283,6 +284,20 @@ def test_what_was_aborted_never_fires(settings: Settings, desk: Desk, tmp_path: 
         desk.await_commits(1)
     assert sorted(event_of(message).timer_id for message in until) == ["a", "b"]
     assert {message.partition() for message in until} == {partition}
+
+
+def test_requests_at_the_offsets_of_lost_ones_fire(settings: Settings, desk: Desk, tmp_path: Path) -> None:
+    """The changelog knows a request at offset 2, which Kafka has lost. Five new requests come before the restart."""
+    partition = choose_partition(b"key", settings.partitions)
+    lost = Timer("desk", b"key", "key", "lost", now_ms(), partition, 2, appended_at_ms=now_ms() - HOUR_MS)
+    producer = Producer(build_kafka_config(settings, "timers"))
+    for key, value in TimerSchedule(partition).fold(lost):
+        producer.produce(to_kafka_name(settings.tenant, TIMERS_CHANGELOG), value, key, partition=partition)
+    assert producer.flush(WAIT_SEC_MAX) == 0
+    new = {f"timer-{number}": now_ms() for number in range(5)}
+    desk.ask((b"key", name, at_ms) for name, at_ms in new.items())
+    with running_timers(settings, tmp_path):
+        assert check_firings(desk.read_until(6), new | {"lost": lost.fire_at_ms}) == 0
 
 
 @pytest.mark.parametrize("damage", pick_cases(["deleted", "latest"], "latest"))
