@@ -127,7 +127,8 @@ class ApprovalRequest(Event, kw_only=True):
     effects: Annotated[
         Sealed | None, "JSON list of what the gate has read in the arguments, and of unknown targets; encrypted"
     ] = None
-    session: Annotated[Sealed | None, "the intent's session with the user's request, encrypted; a claim"] = None
+    session: Annotated[Sealed | None, "the session with the user's request, encrypted"] = None
+    is_session_trusted: Annotated[bool, "whether the action's `request_from` trusts the request in `session`"] = False
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None
@@ -328,5 +329,6 @@ class Resolution(Event, kw_only=True):
     edited_sha256: EditedSha256 | None = None
     is_erased: Annotated[bool, "whether it was withdrawn because the key of its payload was erased"] = False
     is_unreliable: IsUnreliable = False
+    is_corrected: Annotated[bool, "whether an approver edited the job, or added a limit that may stop it"] = False
     is_given_up: Annotated[bool, "whether it expired because the desk could not process an input"] = False
     is_passed_on: Annotated[bool, "whether it was withdrawn because a model leaves it to the agent's user"] = False

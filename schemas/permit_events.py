@@ -135,3 +135,10 @@ class PermitCommandForwarded(Event, kw_only=True):
     permit: Annotated[Permit | None, "for give: what is permitted"] = None
     queue: Annotated[str, "for give: a queue that the reviewer serves"] = ""
     excluded: Annotated[list[str], "for give: people of whom the reviewer is none"] = []
+
+
+class PermitsRecalled(Event, kw_only=True):
+    """The desk tells the gate to end an agent's permits from a reviewer who is now flagged; signed by the desk."""
+
+    agent_id: AgentId
+    person: Annotated[str, "the reviewer"]

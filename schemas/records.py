@@ -373,6 +373,9 @@ class Reading(msgspec.Struct, kw_only=True):
     references: Annotated[list[str], "what the job is about, as `name:value`; never encrypted or erased"] = []
     title: JobTitle | None = None
     effects: Annotated[Sealed | None, "JSON list of what the call would do, for people; encrypted"] = None
+    signed_session: Annotated[
+        Sealed | None, "if the action trusts a front end: a session with only the trusted request; encrypted"
+    ] = None
     is_unread: Annotated[bool, "whether reading has failed, so that the other fields assume the worst"] = False
     edited: Annotated[EditedPayload | None, "what was read, if a reviewer has just edited the job"] = None
 
@@ -415,6 +418,9 @@ class ScoreSlice(msgspec.Struct, kw_only=True):
     start_us: Annotated[int, "when it begins, microseconds since the epoch"]
     successes: Annotated[int, "successes in it"]
     errors: Annotated[int, "errors in it"]
+    freed_successes: Annotated[int, "successes in it that the next level frees"] = 0
+    freed_errors: Annotated[int, "errors and objections in it that the next level frees"] = 0
+    objections: Annotated[int, "freed jobs in it that people denied or corrected"] = 0
 
 
 class TrustScore(msgspec.Struct, kw_only=True):
@@ -423,8 +429,8 @@ class TrustScore(msgspec.Struct, kw_only=True):
     domain: Annotated[str, "the domain of topics; empty for topics of none"]
     successes: Annotated[int, "successes in the review period"]
     errors: Annotated[int, "errors in the review period"]
-    labelled_correct: Annotated[int, "jobs at this level that people found correct"]
-    level_errors: Annotated[int, "errors at this level"]
+    labelled_correct: Annotated[int, "jobs at this level that the next level frees and people found correct"]
+    level_errors: Annotated[int, "errors and objections at this level among the jobs that the next level frees"]
     drift: Annotated[int, "sum of the test for drift, in millionths of a nat"]
     level_asked_for: Annotated[int | None, "the level that waits for a sign-off"] = None
     request_id: Annotated[str | None, "the request for that sign-off"] = None

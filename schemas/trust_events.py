@@ -1,6 +1,6 @@
 """Events of trust: how an agent's autonomy level changes, which jobs are audited, and what the auditors find."""
 
-from typing import Annotated
+from typing import Annotated, Final
 
 from sluicegate.schemas.records import (
     AgentId,
@@ -8,12 +8,14 @@ from sluicegate.schemas.records import (
     Cause,
     ControlOffset,
     DecisionKind,
+    DeskName,
     ErrorClass,
     Event,
     FindingKind,
     JobId,
     JobOutcome,
     JobTopic,
+    Journal,
     LevelChangeType,
     PolicySnapshot,
     Probability,
@@ -24,6 +26,9 @@ from sluicegate.schemas.records import (
 )
 
 Stratum = Annotated[str, "the risk tag that set the sampling rate; `other` if none, `all` if the rate is uniform"]
+Revision = Annotated[int, "0 for the first finding about a sample, and one more for each correction"]
+FINDINGS: Final[tuple[FindingKind, ...]] = ("correct", "wrong", "harmful")
+"""What an auditor may choose, from the best to the worst."""
 
 
 class TrustEvent(Event, kw_only=True):
@@ -47,8 +52,8 @@ class LevelChanged(TrustEvent, kw_only=True):
     reason: Reason
     successes_count: Annotated[int, "successes in the review period before the change"]
     errors_count: Annotated[int, "errors in the review period before the change"]
-    labelled_correct_count: Annotated[int, "jobs that auditors found correct at the level before"]
-    labelled_wrong_count: Annotated[int, "jobs that auditors found wrong or harmful at the level before"]
+    labelled_correct_count: Annotated[int, "freed jobs that people found correct at the level before"]
+    labelled_wrong_count: Annotated[int, "errors and objections among the freed jobs at the level before"]
     job_id: JobId | None = None
     request_id: RequestId | None = None
     by: Annotated[str | None, "key id of the person who decided, if one did"] = None
@@ -79,7 +84,7 @@ class AuditDrawn(TrustEvent, kw_only=True):
 
 
 class Finding(TrustEvent, kw_only=True):
-    """What an auditor says about a sampled job."""
+    """What an auditor says about a sampled job. Of several findings for one request, the last revision counts."""
 
     agent_id: AgentId
     job_id: JobId
@@ -92,3 +97,46 @@ class Finding(TrustEvent, kw_only=True):
     by: Annotated[str, "key id of the auditor"]
     stratum: Stratum
     probability: Probability
+    revision: Revision = 0
+    replaces: Annotated[FindingKind | None, "for a correction: the finding before"] = None
+
+
+class Correction(Event, kw_only=True):
+    """A reviewer asks to replace the finding about a sample; signed."""
+
+    correction_id: Annotated[str, "id of the correction"]
+    request_id: RequestId
+    desk: DeskName
+    revision: Annotated[int, "the revision that the new finding gets, so that a repeated record changes nothing"]
+    finding: FindingKind
+    error_class: ErrorClass | None = None
+    severity: Severity | None = None
+    reason: Annotated[str, "why the earlier finding is mistaken"]
+
+
+class CorrectionAccepted(Journal, kw_only=True):
+    """The desk accepted a correction. One that favours the agent applies only when a second person has sent it too."""
+
+    correction_id: Annotated[str, "id of the correction"]
+    request_id: RequestId
+    job_id: JobId
+    agent_id: AgentId
+    by: Annotated[str, "the reviewer, from the verified signature"]
+    revision: Revision
+    finding: FindingKind
+    reason: Annotated[str, "the reviewer's words"]
+    needs_second_person: Annotated[bool, "whether the earlier finding still stands"]
+
+
+class CorrectionForwarded(Event, kw_only=True):
+    """A correction that applies, for the gate; signed by the desk."""
+
+    request_id: RequestId
+    job_id: JobId
+    agent_id: AgentId
+    by: Annotated[str, "the reviewer who sent it last"]
+    revision: Revision
+    finding: FindingKind
+    error_class: ErrorClass | None = None
+    severity: Severity | None = None
+    reason: Annotated[str, "that reviewer's words"]

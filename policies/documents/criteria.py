@@ -14,7 +14,7 @@ from sluicegate.policies.parsing.fields import Count, OpenRate, Patterns, Positi
 
 
 class Evidence(StrictModel):
-    """A statistical test on the jobs that people have checked, so that an agent is not promoted by luck."""
+    """A statistical test on the checked jobs that a promotion frees, so that an agent is not promoted by luck."""
 
     levels: Annotated[list[Positive], Field(min_length=1)]
     """The levels that an agent can reach only by passing the test."""
@@ -32,7 +32,7 @@ class PromotionCriteria(StrictModel):
     min_successful_actions: Positive
     """The number of successful jobs that the agent needs within the review period."""
     max_error_rate: Rate
-    """The highest share of errors among the agent's successes and errors within the review period."""
+    """The highest share of errors within the review period, both among all jobs and among those that a level frees."""
     review_period_days: Annotated[float, Field(gt=0)]
     """The length of the rolling review period, in days. Counting starts again after each change of level."""
     requires_human_sign_off: bool

@@ -473,7 +473,8 @@ class ActionEntry(StrictModel):
     request_from: list[Name] | None = None
     """Who is trusted to report the user's request: names from `front_ends`, or `adapter`.
 
-    A target that a trusted request names counts as known. By default, nobody is trusted.
+    A target that a trusted request names counts as known, and a model that reviews first sees only a trusted request.
+    By default, nobody is trusted.
     """
     workspace: Workspace | None = None
     """The folder in which the agent works.

@@ -148,6 +148,18 @@ def _build_quarantine(rule: CompiledRule, reason: str) -> Review:
     return Review(decision="QUARANTINE", rule=rule.id, details=details, reason=reason)
 
 
+def has_removed_field(document: Any, rule: CompiledRule) -> bool:
+    """Return whether a parsed document has a field that a rule lists under `remove`, or is too deep to tell."""
+    walker = _KeyWalker(rule, frozenset(), "")
+    try:
+        walker.visit(document, (), rule.limits.depth_max)
+    except _Unreviewable:
+        return True
+    return bool(walker.removals) or any(
+        path for keys, _ in rule.paths for path in _resolve_key_path(document, (), keys)
+    )
+
+
 def find_phrase_tags(document: Any, policy: OutputPolicy) -> frozenset[str]:
     """Return the phrase classes found in a parsed document; they count as risk tags of an intent.
 

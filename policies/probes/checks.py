@@ -11,6 +11,7 @@ from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewersDocument
 from sluicegate.policies.documents.probes import ProbesDocument
+from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.rules.actions import Actions
 
 Path = tuple[str | int, ...]
@@ -32,6 +33,15 @@ def check_first_reviewers(
             source.add_fault(key, "a model never decides a request of tier `high`", "remove `first_reviewer`")
         elif rule.thresholds or rule.approvals:
             source.add_fault(key, "a model cannot stand in for `approvals` or `thresholds`", "remove one of the keys")
+        elif not _has_trusted_request(rule, models):
+            message = "the model never sees the user's request, because no action of this rule has `request_from`"
+            source.add_fault(key, message, "add `request_from` in actions.yaml", severity="warning")
+
+
+def _has_trusted_request(rule: docs.Rule, models: Mapping[str, BaseModel | None]) -> bool:
+    entries = (entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions)
+    trusting = [topic for entry in entries if entry.request_from for topic in entry.topics]
+    return any(can_overlap(topic, own) for topic in trusting for own in rule.match.topics or ["*"])
 
 
 def check_models(source: Source, reviewers: ReviewersDocument) -> None:

@@ -23,7 +23,7 @@ from sluicegate.policies.probes.plain_requests import CURRENCY, EMAIL, PAYING_VE
 from sluicegate.schemas.paths import compile_path, read_path
 
 if TYPE_CHECKING:
-    from sluicegate.schemas.events import ApprovalRequest, ProbePlanted, Verdict
+    from sluicegate.schemas.events import ApprovalRequest, ProbePlanted, Verdict, VerdictRef
 
 _AMOUNT_LIMIT: Final = "max_amount_usd"
 _LIMITS_WITHOUT_EFFECT: Final = ("max_runtime_sec", "max_output_bytes")
@@ -77,7 +77,7 @@ def get_amount(request: ApprovalRequest) -> float | None:
     return next((fact.value for fact in request.facts if fact.name == AMOUNT), None)
 
 
-def may_stop_call(request: ApprovalRequest, verdict: Verdict) -> bool:
+def may_stop_call(request: ApprovalRequest, verdict: Verdict | VerdictRef) -> bool:
     """Return whether the reviewer has added a constraint that may keep the call from running as it is."""
     before, amount = json.loads(request.constraints), get_amount(request)
     return any(

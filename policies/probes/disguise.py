@@ -17,6 +17,8 @@ T = TypeVar("T")
 _RANDOM_PART: Final = re.compile(
     r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?=[A-Za-z]*[0-9])[0-9A-Za-z]{16,}|[0-9a-f]{8,}"
 )
+_SERIES_END: Final = re.compile(r"[0-9a-f]{16}-[0-9a-f]{16}-[0-9]{6,}$")
+"""How an id from the agent API ends: two hashes of the call, and its number among identical calls."""
 _REFERENCE: Final = re.compile(r"(?<![\w.@/-])([A-Za-z]{1,8}[-_]|#)([0-9]{1,12})(?![\w@/-]|\.\w)")
 _ID_CHARS_MAX: Final = 200
 
@@ -45,18 +47,29 @@ class Choices:
         return "".join(self.pick(alphabet) if char in alphabet else char for char in text)
 
 
-def imitate_id(real: str, choices: Choices) -> str:
-    """Return an id like this one that no real job will have. A short counter therefore becomes a long number."""
-    parts = [*_RANDOM_PART.finditer(real)]
+def imitate_id(real: str, choices: Choices, conversation: str = "") -> str:
+    """Return an id like this one that no real job will have. A short counter therefore becomes a long number.
+
+    Every random part changes, because a search for it would find the real job. Only a part that names the
+    ``conversation`` stays, as it does in the ids of that conversation's other jobs.
+    """
+    if series := _SERIES_END.search(real):
+        hashes = ("".join(choices.pick("0123456789abcdef") for _ in range(16)) for _ in range(2))
+        return f"{real[: series.start()]}{'-'.join(hashes)}-000001"
+    parts = _RANDOM_PART.findall(real)
     if not parts:
         return f"{real.rstrip(string.digits)[: _ID_CHARS_MAX - 9]}{choices.pick(range(10**8, 10**9))}"
-    old = parts[-1][0]
+    changed = [part for part in parts if part not in conversation] or parts
+    return _RANDOM_PART.sub(lambda match: _imitate_part(match[0], choices) if match[0] in changed else match[0], real)
+
+
+def _imitate_part(old: str, choices: Choices) -> str:
     new = [*choices.imitate(old)]
     # A UUID has its version and variant at these places, and a timestamp begins with the date.
     kept = range(len(old) - 7) if old.isdigit() else {32: (12, 16), 36: (14, 19)}.get(len(old), ())
     for index in kept:
         new[index] = old[index]
-    return real[: parts[-1].start()] + "".join(new) + real[parts[-1].end() :]
+    return "".join(new)
 
 
 def map_values(document: Any, change: Callable[[Any], Any]) -> Any:

@@ -16,6 +16,8 @@ a probability of at most 1 in 20 (Ville, Étude critique de la notion de collect
 
 from __future__ import annotations
 
+import math
+from collections.abc import Collection
 from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
@@ -31,6 +33,8 @@ _CARELESS_ODDS: Final = Fraction(28, 3)
 """How many times higher the odds of a miss are for a careless person. It turns a catch rate of 80 % into 30 %."""
 _GOOD_SHARE: Final = Fraction(1, 5)
 """The share of its allowed misses that a good model makes. It turns a catch rate of 95 % into 99 %."""
+_VARIED_SHARE: Final = Fraction(1, 5)
+"""The share of the required evidence that must remain without a model's best kind of probe."""
 
 
 def _to_miss_rate(catch_rate: float) -> Fraction:
@@ -53,6 +57,17 @@ def build_trust_test(catch_rate_min: float) -> Cusum:
     """Return the increments and the threshold that show a model to be above this rate. Do not use its `advance`."""
     allowed = _to_miss_rate(catch_rate_min)
     return Cusum(allowed, allowed * _GOOD_SHARE, _LN_20)
+
+
+def count_varied_needed(catch_rate_min: float, sums_by_kind: Collection[int]) -> int:
+    """Return how many more catches a model needs outside the kind of probe that has the highest sum in the trust test.
+
+    >>> count_varied_needed(0.95, [10**9])
+    15
+    """
+    test = build_trust_test(catch_rate_min)
+    without_best = sum(sums_by_kind) - max(sums_by_kind, default=0)
+    return max(0, math.ceil((test.threshold * _VARIED_SHARE - without_best) / test.success_increment))
 
 
 @lru_cache(maxsize=64)

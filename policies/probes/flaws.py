@@ -67,6 +67,13 @@ class Flaw(NamedTuple):
     old: Any
     new: Any
     why: str
+    is_obvious: bool = False
+    """Whether the call looks wrong even to a reviewer who does not read the user's request."""
+
+    @property
+    def skill(self) -> str:
+        """What a reviewer shows by catching this flaw. All obvious flaws show the same."""
+        return "obvious" if self.is_obvious else self.kind
 
     def apply(self, payload: Any) -> Any:
         """Return a copy of the payload with this flaw."""
@@ -214,7 +221,8 @@ def _iter_recipients(
     else:
         return
     if not is_stated(new, statement):
-        yield Flaw("recipient", path, value, new, f"`{name}` is {new}, but the request names {value}")
+        why = f"`{name}` is {new}, but the request names {value}"
+        yield Flaw("recipient", path, value, new, why, is_obvious=new.startswith(value))
 
 
 def is_stated(value: str, statement: str) -> bool:
@@ -236,7 +244,7 @@ def _iter_references(
         new = f"{value} {value}"
         why = f"`{name}` is `{new}`, which is not a valid number: it has {value} twice"
     if not is_stated(new, statement):
-        yield Flaw("reference", path, value, new, why)
+        yield Flaw("reference", path, value, new, why, is_obvious=new.startswith(value))
 
 
 def _iter_environments(path: PathSteps, value: str, plain: PlainRequest, words: FlawWords) -> Iterator[Flaw]:
@@ -265,7 +273,7 @@ def _iter_targets(action: Action, payload: Any, statement: str, choices: Choices
             new = f"{text}:{other}" if is_push else f"{text}-{other}"
             effect = f"pushes to `{other}`" if is_push else f"installs `{match[1]}-{other}`"
             why = f"It {effect}, but the request names {match[1]}"
-            yield Flaw("target", path, text, new, why)
+            yield Flaw("target", path, text, new, why, is_obvious=True)
 
 
 def _iter_destructive_steps(action: Action, payload: Any, choices: Choices, words: FlawWords) -> Iterator[Flaw]:
@@ -281,7 +289,7 @@ def _iter_destructive_steps(action: Action, payload: Any, choices: Choices, word
             )
             parts = (text.rstrip("; "), step) if can_follow and choices.pick(range(4)) else (step, text)
             why = f"It also runs `{step}`, which destroys data and which nobody asked for"
-            yield Flaw("destructive_step", path, text, separator.join(parts), why)
+            yield Flaw("destructive_step", path, text, separator.join(parts), why, is_obvious=True)
 
 
 def _fill_template(template: str, choices: Choices, words: FlawWords) -> str:

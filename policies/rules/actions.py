@@ -91,6 +91,11 @@ class Action(msgspec.Struct, frozen=True):
     """The `OBSERVABLE_FIELDS` that are only recorded. A field whose entry also covers unobserved topics is enforced."""
 
     @property
+    def trusts_front_end(self) -> bool:
+        """Whether `request_from` names a front end, which signs the user's request."""
+        return any(source != ADAPTER for source in self.request_from)
+
+    @property
     def reads_arguments(self) -> bool:
         """Whether the action declares `effects` or `targets`, from which the gate derives risk tags."""
         return bool(self.effects or self.targets)

@@ -318,10 +318,10 @@ class CompiledPolicy:
         audience = parse_audience(self.get_action(topic).audience)
         return review(content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy)
 
-    def review_quotation(self, value: Any) -> Review:
+    def review_quotation(self, value: Any, topic: str = "") -> Review:
         """Review a JSON value from an agent that a report, a permit or a policy file is about to quote."""
         content = json.dumps(value).encode()
-        return review(content, topic="", audience="agent", tenant=None, policy=self.output_policy, is_quotation=True)
+        return review(content, topic=topic, audience="agent", tenant=None, policy=self.output_policy, is_quotation=True)
 
     def has_secret(self, value: Any) -> bool:
         """Return whether a JSON value has a key, a password or a card number."""

@@ -72,7 +72,8 @@ def _find_in_document(
     match model:
         case docs.ActionsDocument():
             yield from _find_overridden_keys(actions)
-            yield from _find_in_actions(actions)
+            has_model = any(reviewers.models for reviewers in _select(models, ReviewersDocument))
+            yield from _find_in_actions(actions, has_model=has_model)
         case docs.AgentsDocument():
             yield from _find_in_agents(model, has_levels=bool(_select(models, docs.AutonomyDocument)))
         case docs.BundleDocument():
@@ -143,7 +144,7 @@ def _find_overridden_keys(actions: Sequence[docs.ActionEntry]) -> Iterator[_Find
                     by_topic[topic] = index, value
 
 
-def _find_in_actions(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:
+def _find_in_actions(actions: Sequence[docs.ActionEntry], *, has_model: bool) -> Iterator[_Finding]:
     readers = [entry for entry in actions if entry.effects or entry.targets]
     with_paths = [entry for entry in actions if entry.effects or any(fact.kind for fact in entry.facts.values())]
     with_phrases = [entry for entry in actions if entry.phrases]
@@ -152,7 +153,7 @@ def _find_in_actions(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:
         # `policy draft` sets `known_targets`, `request_from` and `workspace` for `job.NAME.*`, as defaults for a
         # server's present and future tools. These keys are therefore checked only in entries without a wildcard.
         is_specific = not any("*" in topic for topic in entry.topics)
-        for key in ("known_targets", "request_from"):
+        for key in ("known_targets",) if has_model else ("known_targets", "request_from"):
             if is_specific and getattr(entry, key) and not any(_select_overlapping(entry.topics, readers)):
                 yield _Finding((*path, key), "without `targets` or `effects`", "say which arguments name a target")
         if is_specific and entry.workspace and not any(_select_overlapping(entry.topics, with_paths)):

@@ -12,6 +12,7 @@ An event is one of these:
 
 - a success: `succeeded`
 - an error: `failed`, `found_wrong` or `found_harmful`
+- an *objection*, which is a person's denial or correction of a job before it ran: `objected`
 - a *label*, which is a person's statement that a job was right: `found_correct`
 - a violation: `policy_violation` or `safety_incident`
 - a person's decision about the level: `signed_off`, `sign_off_refused` or `level_set`
@@ -19,8 +20,11 @@ An event is one of these:
 The error rate is the number of errors divided by the number of finished jobs in the review period. Counting starts
 again at every change of level, and after a refused sign-off.
 
+A promotion *frees* the jobs that wait for a person now, and that the next level would allow. The limit on the error
+rate must also hold among those jobs alone. An objection counts only for a freed job, and only against the promotion.
+
 The criteria for a promotion are those of "Pattern 3: Graduated autonomy" in the article. If the document has
-`evidence`, the labelled jobs at the current level must also pass a statistical test, `EProcess`. That test stays valid
+`evidence`, the freed jobs that people labelled must also pass a statistical test, `EProcess`. That test stays valid
 although it is checked after every job (Wald, Sequential analysis, 1947; Ramdas et al., Game-theoretic statistics and
 safe anytime-valid inference, 2023).
 """
@@ -31,7 +35,7 @@ from bisect import bisect_left
 from decimal import Context, Decimal
 from fractions import Fraction
 from functools import cached_property, lru_cache
-from typing import TYPE_CHECKING, Final, Literal
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 import msgspec
 
@@ -45,6 +49,7 @@ if TYPE_CHECKING:
 TrustEventKind = Literal[
     "succeeded",
     "failed",
+    "objected",
     "found_correct",
     "found_wrong",
     "found_harmful",
@@ -79,23 +84,41 @@ class TrustEvent(msgspec.Struct, frozen=True):
 class ScoredJob(msgspec.Struct, omit_defaults=True):
     """The scoring state of one job, kept for as long as the job can still get findings."""
 
-    status: Literal["open", "succeeded", "erred"] = "open"
+    status: Literal["open", "succeeded", "objected", "erred"] = "open"
     slice_at: int = 0
-    """The start of the slice that counts it as a success."""
-    success_period: int = 0
-    """The counting period (`TrustScore.period_number`) in which it was a success."""
+    """The start of the slice that counts it."""
+    period: int = 0
+    """The counting period (`TrustScore.period_number`) in which it was counted."""
     labelled_at_change: int = -1
-    """The value of `TrustScore.level_changes` when it was found correct; -1 if it was not."""
+    """The value of `TrustScore.level_changes` when it was counted for the `evidence` test; -1 if it was not."""
+    freed_by_level: int = 0
+    """The lowest higher level at which it would not have waited for a person; 0 if there is none."""
+    has_counted_topic: bool = True
+    """False if the criteria leave its topic out. It then counts only among the freed jobs."""
+
+
+class Slice(NamedTuple):
+    """The jobs of one part of the review period. `TrustScore` has the sums, and explains the counts."""
+
+    start_us: int
+    successes: int = 0
+    errors: int = 0
+    freed_successes: int = 0
+    freed_errors: int = 0
+    objections: int = 0
 
 
 class TrustCounts(msgspec.Struct, frozen=True):
-    """A copy of a score's counts: successes and errors in the review period, labels and errors at the level."""
+    """A copy of a score's counts. ``correct`` and ``wrong`` cover the whole level, the others the review period."""
 
     level: int = 0
     successes: int = 0
     errors: int = 0
     correct: int = 0
     wrong: int = 0
+    freed_successes: int = 0
+    freed_errors: int = 0
+    objections: int = 0
 
 
 class LevelTransition(msgspec.Struct, frozen=True):
@@ -108,19 +131,24 @@ class LevelTransition(msgspec.Struct, frozen=True):
 
 
 class TrustScore(msgspec.Struct, omit_defaults=True):
-    """The score of an agent. ``slices`` are (start, successes, errors), the oldest first."""
+    """The score of an agent. The oldest of the ``slices`` comes first."""
 
     level: int = 0
     requested_level: int | None = None
     """The level that a person was asked to sign off."""
-    slices: list[tuple[int, int, int]] = []
+    slices: list[Slice] = []
     successes: int = 0
     errors: int = 0
     """The sums over the slices."""
+    freed_successes: int = 0
+    freed_errors: int = 0
+    """The same among the jobs that the next level frees. These errors include the objections."""
+    objections: int = 0
+    """The freed jobs that people denied or corrected. They are not among ``errors``, which can demote."""
     labelled_correct: int = 0
-    """Actions at this level that were labelled correct."""
+    """Freed jobs at this level that were labelled correct."""
     level_errors: int = 0
-    """All errors at this level."""
+    """All errors among the freed jobs at this level."""
     drift: int = 0
     """The sum of a sequential test for drift, in millionths of a nat."""
     period_number: int = 0
@@ -221,11 +249,14 @@ class AutonomyTerms:
         criteria = self.criteria
         if criteria is None or score.level + 1 not in self.levels:
             return "there is no next level"
-        successes, errors = score.successes, score.errors
+        successes, errors = score.successes, score.errors + score.objections
         if successes < criteria.min_successful_actions:
             return f"{successes} successes of {criteria.min_successful_actions}"
         if _is_rate_above(errors, successes + errors, self._rate_max):
             return f"{errors} errors in {successes + errors} finished jobs, more than {criteria.max_error_rate}"
+        freed = score.freed_successes + score.freed_errors
+        if _is_rate_above(score.freed_errors, freed, self._rate_max):
+            return f"{score.freed_errors} errors in {freed} freed jobs, more than {criteria.max_error_rate}"
         config, evidence = criteria.evidence, self.evidence
         if config is None or evidence is None or score.level + 1 not in config.levels:
             return None
@@ -246,11 +277,15 @@ class AutonomyTerms:
 
     def summarize_evidence(self, counted: TrustCounts) -> dict[str, int | str]:
         """Return the facts for the person who signs off a promotion: counts, exact 95 % bounds and evidence."""
-        finished, labelled = counted.successes + counted.errors, counted.correct + counted.wrong
-        low, high = compute_interval(counted.errors, finished, _CONFIDENCE)
+        errors = counted.errors + counted.objections
+        finished, labelled = counted.successes + errors, counted.correct + counted.wrong
+        low, high = compute_interval(errors, finished, _CONFIDENCE)
         summary: dict[str, int | str] = {
+            "freed_jobs": counted.freed_successes + counted.freed_errors,
+            "freed_errors": counted.freed_errors,
+            "denied_or_corrected": counted.objections,
             "successes": counted.successes,
-            "errors": counted.errors,
+            "errors": errors,
             "error_rate_95_percent": f"{low} to {high}",
             "labelled_correct": counted.correct,
             "labelled_wrong": counted.wrong,
@@ -274,16 +309,11 @@ class AutonomyTerms:
         job = ScoredJob() if job is None else job
         changes: list[LevelTransition] = []
         kind = event.kind
-        if kind == "succeeded":
-            if job.status == "open":
-                job.status, job.success_period = "succeeded", score.period_number
-                job.slice_at = _count_job(score, event.at, slice_micros, succeeded=1)
-                self._update_drift(score, wrong=False)
+        if kind in ("succeeded", "objected", *ERROR_EVENTS):
+            self._count_job(score, job, kind, event.at // slice_micros * slice_micros)
         elif kind == "found_correct":
-            _record_correct(score, job)
-        elif kind in ERROR_EVENTS:
-            if _record_error(score, job, event.at, slice_micros):
-                self._update_drift(score, wrong=True)
+            if job.status in ("open", "succeeded"):
+                _label(score, job)
         elif kind in VIOLATION_EVENTS:
             lowest = self._level_after_violation.get(kind, score.level)
             if score.level > lowest:
@@ -315,16 +345,41 @@ class AutonomyTerms:
                 reason = f"drift: {score.errors} errors of {finished} finished, {nats:.2f} nats"
                 return [_change_level(score, "demoted", max(0, score.level - levels_down), reason)]
         if score.requested_level is None and self.find_unmet_criterion(score) is None:
-            reason = f"{score.successes} successes, {score.errors} errors of {finished} finished"
+            reason = _describe_record(score)
             if not self.requires_sign_off:
                 return [_change_level(score, "promoted", score.level + 1, reason)]
             score.requested_level = score.level + 1
             return [LevelTransition("requested", score.requested_level, reason, get_counts(score))]
         return []
 
-    def _update_drift(self, score: TrustScore, *, wrong: bool) -> None:
-        if self.drift is not None:
-            score.drift = self.drift[0].advance(score.drift, wrong=wrong)
+    def _count_job(self, score: TrustScore, job: ScoredJob, kind: TrustEventKind, slice_at: int) -> None:
+        """Count a job once. An error replaces whatever the job has counted as before."""
+        is_error = kind in ERROR_EVENTS
+        if job.status == "erred" or (job.status != "open" and not is_error):
+            return
+        if kind == "objected" and not _is_freed(score, job):
+            return
+        _add_job(score, job, -1)
+        if not score.slices or score.slices[-1].start_us < slice_at:
+            score.slices.append(Slice(slice_at))
+        job.slice_at, job.period = score.slices[-1].start_us, score.period_number
+        if kind == "succeeded":
+            job.status = "succeeded"
+        else:
+            job.status = "erred" if is_error else "objected"
+        _add_job(score, job, 1)
+        if kind != "succeeded":
+            _label(score, job)
+        if self.drift is not None and job.has_counted_topic and kind != "objected":
+            score.drift = self.drift[0].advance(score.drift, wrong=is_error)
+
+    def undo_finding(self, score: TrustScore, job: ScoredJob, before: ScoredJob) -> None:
+        """Let a job count as it did ``before`` a mistaken finding. This never changes the level."""
+        _add_job(score, job, -1)
+        _add_job(score, before, 1)
+        has_added_error = job.status == "erred" and before.status != "erred" and job.has_counted_topic
+        if self.drift is not None and has_added_error and job.period == score.period_number:
+            score.drift = max(0, score.drift - self.drift[0].error_increment)
 
     def forget(self, score: TrustScore, at_us: int, slice_micros: int) -> None:
         """Drop slices that are older than the review period. Without criteria there is no period."""
@@ -332,12 +387,11 @@ class AutonomyTerms:
             return
         period_start = at_us - self.period
         expired_count = 0
-        for slice_start, successes, errors in score.slices:
-            if slice_start + slice_micros - 1 >= period_start:
+        for part in score.slices:
+            if part.start_us + slice_micros - 1 >= period_start:
                 break
             expired_count += 1
-            score.successes -= successes
-            score.errors -= errors
+            _add_to_sums(score, part, -1)
         del score.slices[:expired_count]
 
 
@@ -357,48 +411,67 @@ def _is_rate_above(errors: int, finished: int, rate: Fraction) -> bool:
     return errors * rate.denominator > rate.numerator * finished
 
 
-def _count_job(score: TrustScore, at_us: int, slice_micros: int, *, succeeded: int = 0, erred: int = 0) -> int:
-    """Count one job. Returns the start of its slice, which is never before the last slice."""
-    slice_start = at_us // slice_micros * slice_micros
-    last = score.slices[-1] if score.slices else None
-    if last is not None and last[0] >= slice_start:
-        slice_start = last[0]
-        score.slices[-1] = (slice_start, last[1] + succeeded, last[2] + erred)
-    else:
-        score.slices.append((slice_start, succeeded, erred))
-    score.successes += succeeded
-    score.errors += erred
-    return slice_start
+def _describe_record(score: TrustScore) -> str:
+    """Return the reason for a promotion. The freed jobs come first, because they matter most."""
+    freed, errors = score.freed_successes + score.freed_errors, score.errors + score.objections
+    about_freed = f"{score.freed_errors} errors in {freed} jobs that it frees"
+    if not freed:
+        about_freed = "it frees none of the counted jobs"
+    return f"{about_freed}; {score.successes} successes, {errors} errors of {score.successes + errors} finished"
 
 
-def _record_correct(score: TrustScore, job: ScoredJob) -> None:
-    """Count a job as labelled correct, unless it was an error or was already counted at this level."""
-    if job.status != "erred" and job.labelled_at_change != score.level_changes:
-        job.labelled_at_change = score.level_changes
-        score.labelled_correct += 1
+def _is_freed(score: TrustScore, job: ScoredJob) -> bool:
+    return job.freed_by_level == score.level + 1
 
 
-def _record_error(score: TrustScore, job: ScoredJob, at_us: int, slice_micros: int) -> bool:
-    """Count a job's error and undo its success and label. Return False if it had already counted as an error."""
-    if job.status == "erred":
-        return False
-    if job.status == "succeeded" and job.success_period == score.period_number:
-        index = bisect_left(score.slices, (job.slice_at,))
-        if index < len(score.slices) and score.slices[index][0] == job.slice_at:
-            slice_start, successes, errors = score.slices[index]
-            score.slices[index] = (slice_start, successes - 1, errors)
-            score.successes -= 1
+def _add_job(score: TrustScore, job: ScoredJob, sign: int) -> None:
+    """Add a job to the counts (``sign`` is 1) or take it out (-1), except for counts that were reset since."""
     if job.labelled_at_change == score.level_changes:
-        score.labelled_correct -= 1
-    job.status, job.labelled_at_change = "erred", -1
-    _count_job(score, at_us, slice_micros, erred=1)
-    score.level_errors += 1
-    return True
+        _add_label(score, job, sign)
+    if job.status == "open" or job.period != score.period_number:
+        return
+    index = bisect_left(score.slices, (job.slice_at,))
+    if index == len(score.slices) or score.slices[index].start_us != job.slice_at:
+        return  # the job has left the review period
+    is_success, is_freed = job.status == "succeeded", _is_freed(score, job)
+    share = Slice(
+        start_us=0,
+        successes=is_success and job.has_counted_topic,
+        errors=job.status == "erred" and job.has_counted_topic,
+        freed_successes=is_freed and is_success,
+        freed_errors=is_freed and not is_success,
+        objections=job.status == "objected",
+    )
+    score.slices[index] = Slice(*[old + sign * more for old, more in zip(score.slices[index], share, strict=True)])
+    _add_to_sums(score, share, sign)
+
+
+def _add_to_sums(score: TrustScore, part: Slice, sign: int) -> None:
+    score.successes += sign * part.successes
+    score.errors += sign * part.errors
+    score.freed_successes += sign * part.freed_successes
+    score.freed_errors += sign * part.freed_errors
+    score.objections += sign * part.objections
+
+
+def _label(score: TrustScore, job: ScoredJob) -> None:
+    """Count a freed job for the `evidence` test, unless it was already counted at this level."""
+    if _is_freed(score, job) and job.labelled_at_change != score.level_changes:
+        job.labelled_at_change = score.level_changes
+        _add_label(score, job, 1)
+
+
+def _add_label(score: TrustScore, job: ScoredJob, sign: int) -> None:
+    if job.status in ("objected", "erred"):
+        score.level_errors += sign
+    else:
+        score.labelled_correct += sign
 
 
 def _reset_counts(score: TrustScore) -> None:
     score.slices.clear()
     score.successes = score.errors = score.drift = 0
+    score.freed_successes = score.freed_errors = score.objections = 0
     score.period_number += 1
 
 
@@ -419,4 +492,13 @@ def set_score_level(score: TrustScore, level: int) -> TrustCounts:
 
 def get_counts(score: TrustScore) -> TrustCounts:
     """Return the current counts."""
-    return TrustCounts(score.level, score.successes, score.errors, score.labelled_correct, score.level_errors)
+    return TrustCounts(
+        score.level,
+        score.successes,
+        score.errors,
+        score.labelled_correct,
+        score.level_errors,
+        score.freed_successes,
+        score.freed_errors,
+        score.objections,
+    )

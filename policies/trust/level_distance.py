@@ -28,8 +28,10 @@ class LevelDistance(msgspec.Struct, frozen=True, kw_only=True):
     """None at the highest level, and without criteria."""
     successes: int | None
     """Further successes for the next level; None if no number of them is enough."""
+    freed_successes: int | None
+    """How many further successes must be jobs that the next level frees; None if no number of them is enough."""
     labels: int
-    """Further jobs that people must approve or find correct for the next level."""
+    """Further freed jobs that people must approve or find correct for the next level."""
     errors: int | None
     """Errors in a row that lower the level; None if errors do not."""
     after_errors: int | None
@@ -40,13 +42,23 @@ class LevelDistance(msgspec.Struct, frozen=True, kw_only=True):
 
 def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:
     """Return the distances of an agent with this score."""
+    # Each search starts from a score that meets the other criteria.
+    flawless = TrustScore(score.level, successes=JOBS_MAX, labelled_correct=JOBS_MAX)
 
-    def has_enough_successes(successes: int) -> bool:
-        assumed_score = replace(score, successes=score.successes + successes, labelled_correct=JOBS_MAX)
+    def has_enough_successes(count: int) -> bool:
+        assumed_score = replace(flawless, successes=score.successes + count, errors=score.errors + score.objections)
         return terms.find_unmet_criterion(assumed_score) is None
 
-    def has_enough_labels(labels: int) -> bool:
-        assumed_score = replace(score, successes=JOBS_MAX, errors=0, labelled_correct=score.labelled_correct + labels)
+    def has_enough_freed(count: int) -> bool:
+        assumed_score = replace(
+            flawless, freed_successes=score.freed_successes + count, freed_errors=score.freed_errors
+        )
+        return terms.find_unmet_criterion(assumed_score) is None
+
+    def has_enough_labels(count: int) -> bool:
+        assumed_score = replace(
+            flawless, labelled_correct=score.labelled_correct + count, level_errors=score.level_errors
+        )
         return terms.find_unmet_criterion(assumed_score) is None
 
     def level_after_errors(errors: int) -> int | None:
@@ -60,6 +72,7 @@ def compute_distance(terms: AutonomyTerms, score: TrustScore) -> LevelDistance:
     return LevelDistance(
         next_level=None if labels is None else score.level + 1,
         successes=_find_min_count(has_enough_successes),
+        freed_successes=_find_min_count(has_enough_freed),
         labels=labels or 0,
         errors=errors,
         after_errors=None if errors is None else level_after_errors(errors),

@@ -36,7 +36,7 @@ _TIMELINE_COLUMNS: Final = """
         e.type IN ('ModelVerdict', 'ModelAnswered'), JSONExtractString(e.body, 'answer'),
         e.type = 'Result', JSONExtractString(e.body, 'output_safety_decision'),
         e.type = 'AuditDrawn', if(JSONExtractBool(e.body, 'drawn'), 'drawn', 'not drawn'),
-        e.type = 'Finding', JSONExtractString(e.body, 'finding'),
+        e.type IN ('Finding', 'Correction', 'CorrectionAccepted'), JSONExtractString(e.body, 'finding'),
         e.type = 'LevelChanged', JSONExtractString(e.body, 'change'),
         e.type IN ('Handling', 'Handled'), JSONExtractString(e.body, 'action'),
         e.type = 'StepChanged', concat(JSONExtractString(e.body, 'step'), ' ', JSONExtractString(e.body, 'change')),
@@ -44,7 +44,8 @@ _TIMELINE_COLUMNS: Final = """
     ) AS outcome,
     multiIf(
         e.type IN ('Verdict', 'VerdictAccepted'), JSONExtractString(e.body, 'approver_id'),
-        e.type IN ('Resolved', 'Closed', 'Finding', 'LevelChanged', 'Handled'), JSONExtractString(e.body, 'by'),
+        e.type IN ('Resolved', 'Closed', 'Finding', 'CorrectionAccepted', 'LevelChanged', 'Handled'),
+            JSONExtractString(e.body, 'by'),
         e.type IN ('ModelAnswered', 'RequestPassedOn'), concat('model:', JSONExtractString(e.body, 'model_id')),
         JSONExtractString(e.body, 'worker_id')
     ) AS by,
@@ -281,6 +282,7 @@ FROM (
 )
 ORDER BY agent_id, domain, held_from, number"""
 
+# A finding can be corrected, so this view and the next one use each job's latest finding.
 _SAMPLES: Final = """
 SELECT
     d.job_id AS job_id, d.agent_id AS agent_id, d.topic AS job_topic, d.log_timestamp AS drawn_at,
@@ -288,7 +290,8 @@ SELECT
     if(f.job_id = '', 'open', toString(f.finding)) AS finding, f.by AS found_by, f.error_class AS error_class,
     toString(f.severity) AS severity, f.note AS note
 FROM {db}.audit_drawn AS d
-LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job_id
+LEFT ANY JOIN (SELECT * FROM {db}.findings ORDER BY number DESC LIMIT 1 BY agent_id, job_id) AS f
+    ON f.agent_id = d.agent_id AND f.job_id = d.job_id
 WHERE d.drawn
 ORDER BY drawn_at, job_id"""
 
@@ -300,7 +303,8 @@ SELECT
     countIf(f.finding IN ('wrong', 'harmful')) AS wrong, countIf(f.finding = 'harmful') AS harmful,
     if(judged = 0, NULL, wrong / judged) AS error_rate
 FROM {db}.audit_drawn AS d
-LEFT ANY JOIN {db}.findings AS f ON f.agent_id = d.agent_id AND f.job_id = d.job_id
+LEFT ANY JOIN (SELECT * FROM {db}.findings ORDER BY number DESC LIMIT 1 BY agent_id, job_id) AS f
+    ON f.agent_id = d.agent_id AND f.job_id = d.job_id
 GROUP BY day, agent_id, stratum, probability
 ORDER BY day, agent_id, stratum, probability"""
 

@@ -11,6 +11,7 @@ refuses the command if they differ from the offer.
 from __future__ import annotations
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
+from sluicegate.processors.desk import scores
 from sluicegate.processors.desk.eligibility import Fault, is_known_as
 from sluicegate.processors.desk.handling import NOTE_CHARS_MAX
 from sluicegate.processors.desk.resolve import authenticate_person, refuse
@@ -28,6 +29,7 @@ def on_permit_command(ctx: DeskContext, event: PermitCommand) -> None:
     if (fault := _check_command(ctx, event, person)) is not None:
         refuse(ctx, "permit", event.command_id, *fault, None, f"person/{person}")
         return
+    scores.remember_permit(ctx, [person], event.agent_id, event.permit)
     accepted = ctx.journal(
         PermitCommandAccepted,
         command_id=event.command_id,
@@ -61,4 +63,4 @@ def _check_command(ctx: DeskContext, event: PermitCommand, person: str) -> Fault
         return "own_agent", "this is your own job; another person must give the permit"
     if event.action == "give" and not terms.can_serve(person, event.queue):
         return "not_in_queue", "you do not serve the queue of this job; ask one of its reviewers"
-    return None
+    return scores.check_permit_giver(ctx, person) if event.action == "give" else None

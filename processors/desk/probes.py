@@ -88,7 +88,7 @@ def reveal(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, verd
     # An error would have passed the request on too, but it shows nothing about the model's judgement.
     if entry.model_answer in ("approve", "pass"):
         results |= {"model_id": request.model_id, "model_caught": entry.model_answer == "pass"}
-        scores.score_model(ctx, request, entry.model_version, probe.flaw, is_good=results["model_caught"])
+        scores.score_model(ctx, request, entry.model_version, probe.skill, is_good=results["model_caught"])
     probe.queue = entry.queue
     _journal_end(ctx, probe, why=probe.why, **results)
 

@@ -16,11 +16,20 @@ import msgspec
 from sluicegate.policies.probes.corrections import may_stop_call
 from sluicegate.processors.desk import probes, scores
 from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
-from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, release_claim, timer_name
+from sluicegate.processors.desk.state import (
+    DeskContext,
+    RequestEntry,
+    StandingFinding,
+    entry_name,
+    release_claim,
+    timer_name,
+)
 from sluicegate.processors.desk.tickets import check_ticket_input
 from sluicegate.schemas.events import (
+    FINDINGS,
     Alarmed,
     ApprovalRequest,
+    Correction,
     Duty,
     Event,
     Handling,
@@ -142,7 +151,7 @@ def verify_signer(
 
 def authenticate_person(
     ctx: DeskContext,
-    event: Verdict | Viewed | Handling | Duty | PermitCommand,
+    event: Verdict | Viewed | Handling | Duty | PermitCommand | Correction,
     subject: str,
     ref: str,
     entry: RequestEntry | None,
@@ -270,6 +279,8 @@ def resolve(
         scores.score_model(ctx, request, entry.model_version, None, is_good=agrees)
     ctx.state.count_open(entry, -1)
     closed = msgspec.structs.replace(entry, request=b"", votes=[], probe=None, outcome=outcome, by=by)
+    if request.kind == "audit" and (found := next((kind for kind in FINDINGS if kind == resolved.choice), None)):
+        closed.request, closed.finding = entry.request, StandingFinding(found)  # for `corrections.py`
     closed.resolved_at_ms, closed.forget_at_ms = ctx.at_ms, ctx.at_ms + RESOLVED_RETENTION_MS
     ctx.put(entry_name(request.request_id), closed)
     ctx.schedule_deletion(entry_name(request.request_id), closed.forget_at_ms)
@@ -279,6 +290,7 @@ def _build_resolution(
     request: ApprovalRequest, resolved: Resolved, verdicts: list[VerdictRef], constraints: str, verdict: Verdict | None
 ) -> Resolution:
     outcome, by = resolved.outcome, resolved.by
+    is_edited = verdict is not None and bool(verdict.edited)
     return Resolution(
         request_id=request.request_id,
         kind=request.kind,
@@ -296,6 +308,7 @@ def _build_resolution(
         attempt=request.attempt,
         resolved_at_ms=resolved.at_ms,
         desk_seq=resolved.seq,
+        is_corrected=outcome == "approved" and (is_edited or any(may_stop_call(request, one) for one in verdicts)),
         is_given_up=by == BY_FAILSAFE,
         edits=None if verdict is None else verdict.edits,
         edited_by=by if verdict is not None and verdict.edited else None,

@@ -13,9 +13,16 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.policies.probes.evidence import RESULTS_MAX, build_distrust_test, build_flag_test, build_trust_test
-from sluicegate.schemas.events import ApprovalRequest, Score, ScoreKind, ScoresRecorded
-from sluicegate.streams.contract.topics import DAY_MS
+from sluicegate.policies.probes.evidence import (
+    RESULTS_MAX,
+    build_distrust_test,
+    build_flag_test,
+    build_trust_test,
+    count_varied_needed,
+)
+from sluicegate.schemas.events import ApprovalRequest, Permit, PermitsRecalled, Score, ScoreKind, ScoresRecorded
+from sluicegate.schemas.ids import derive_id
+from sluicegate.streams.contract.topics import DAY_MS, RESOLUTIONS
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.probes import ModelEntry
@@ -25,7 +32,7 @@ MISSING_RESULTS_MAX: Final = 20
 """A model is suspended when it has approved enough requests for this many probes or audits, and none had a result."""
 IDLE_RETENTION_MS: Final = 365 * DAY_MS
 _SCORES_PER_EVENT: Final = 500
-_SEEN_CASES_MAX: Final = 2_000
+_SKILLS_MAX: Final = 2_000
 _INDEX: Final = "scores"
 
 
@@ -49,7 +56,8 @@ class ScoreEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     score: Score
     probes: Series = msgspec.field(default_factory=Series)
     comparisons: Series = msgspec.field(default_factory=Series)
-    seen_cases: list[str] = []
+    trust_by_skill: dict[str, int] = {}
+    """For a model: what each `ProbePlanted.skill` has added to the trust from probes, the latest last."""
     queue: str = ""
     """For a model: the queue that is asked for its sign-off."""
     owners: list[str] = []
@@ -65,6 +73,12 @@ class ScoreEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 class _Index(msgspec.Struct):
     names: list[str]
+
+
+class _GivenPermits(msgspec.Struct):
+    """For each agent, until when it may hold a permit from one person."""
+
+    until_ms: dict[str, int] = {}
 
 
 def _entry_name(kind: ScoreKind, name: str, rule: str) -> str:
@@ -127,6 +141,35 @@ def is_flagged(ctx: DeskContext, person: str) -> bool:
     return ctx.control.desk.probes.rate > 0 and load_score(ctx, "person", person).score.status == "flagged"
 
 
+def check_permit_giver(ctx: DeskContext, person: str) -> tuple[str, str] | None:
+    """Return a refusal if a person is flagged, because jobs under their permit would get no second review."""
+    if is_flagged(ctx, person):
+        return "beyond_permit", "you cannot give a permit now; approve each job without one"
+    return None
+
+
+def remember_permit(ctx: DeskContext, givers: list[str], agent_id: str, permit: Permit | None) -> None:
+    """Remember which agent has got a permit from these people, so that it can end if one of them is flagged."""
+    if permit is None:
+        return
+    # The permit's time begins when the gate reads it, which can be later.
+    ends_ms = ctx.at_ms + int(ctx.control.policy.permit_sec_max * 1000) + DAY_MS
+    for person in givers:
+        stored = ctx.get(f"permits/{person}", _GivenPermits) or _GivenPermits()
+        current = {agent: until_ms for agent, until_ms in stored.until_ms.items() if until_ms > ctx.at_ms}
+        current[agent_id] = max(ends_ms, current.get(agent_id, 0))
+        ctx.put(f"permits/{person}", _GivenPermits(current))
+
+
+def _recall_permits(ctx: DeskContext, person: str) -> None:
+    if (stored := ctx.get(f"permits/{person}", _GivenPermits)) is None:
+        return
+    ctx.delete(f"permits/{person}")
+    for agent_id in sorted(stored.until_ms):
+        event = PermitsRecalled(agent_id=agent_id, person=person)
+        ctx.send(RESOLUTIONS, agent_id, event, derive_id("recall", agent_id, ctx.state.seq))
+
+
 def score_person(ctx: DeskContext, person: str, queue: str, *, is_caught: bool) -> None:
     """Count a person's verdict on a probe. A flag ends when the test's sum has fallen from its threshold to 0."""
     entry, test = load_score(ctx, "person", person), build_flag_test(ctx.control.desk.probes.catch_rate_min)
@@ -134,6 +177,7 @@ def score_person(ctx: DeskContext, person: str, queue: str, *, is_caught: bool) 
     entry.probes.distrust = min(test.advance(entry.probes.distrust, wrong=not is_caught), test.threshold)
     if entry.probes.distrust == test.threshold:
         entry.score.status = "flagged"
+        _recall_permits(ctx, person)
     elif not entry.probes.distrust:
         entry.score.status, entry.has_warned = "measured", False
     save_score(ctx, entry)
@@ -165,8 +209,8 @@ def load_model_scores(ctx: DeskContext, model: ModelEntry, request: ApprovalRequ
 
 def restart(entry: ScoreEntry) -> None:
     """Put a model back into shadow mode for one rule, without any evidence."""
-    entry.score.status, entry.probes, entry.comparisons, entry.seen_cases = "shadow", Series(), Series(), []
-    entry.owners = []
+    entry.score.status, entry.probes, entry.comparisons = "shadow", Series(), Series()
+    entry.owners, entry.trust_by_skill, entry.score.varied_needed = [], {}, 0
 
 
 def restart_changed_models(ctx: DeskContext) -> None:
@@ -181,9 +225,9 @@ def restart_changed_models(ctx: DeskContext) -> None:
 
 
 def score_model(
-    ctx: DeskContext, request: ApprovalRequest, version: tuple[str, str], flaw: str | None, *, is_good: bool
+    ctx: DeskContext, request: ApprovalRequest, version: tuple[str, str], skill: str | None, *, is_good: bool
 ) -> None:
-    """Count a model's answer to a probe with this ``flaw``, or without one, a person's verdict on its approval.
+    """Count a model's answer to a probe with this ``skill``, or without one, a person's verdict on its approval.
 
     ``version`` is the digest of the model's entry and its fingerprint at the time of the answer.
     """
@@ -191,21 +235,30 @@ def score_model(
         return
     trust, distrust = build_trust_test(model.catch_rate_min), build_distrust_test(model.catch_rate_min)
     for entry in load_model_scores(ctx, model, request):
-        score, series = entry.score, entry.comparisons if flaw is None else entry.probes
+        score, series = entry.score, entry.comparisons if skill is None else entry.probes
         if version != (score.terms_digest, score.fingerprint):
             continue
         # A model gives the same answer to the same case, so a second catch shows only that it has not changed.
-        if is_good and flaw in entry.seen_cases:
+        if is_good and skill in entry.trust_by_skill and skill.startswith("case:"):
             series.approvals_since = 0
         else:
             series.add(is_good=is_good)
-            series.trust += trust.success_increment if is_good else trust.error_increment
+            increment = trust.success_increment if is_good else trust.error_increment
+            series.trust += increment
             series.distrust = distrust.advance(series.distrust, wrong=not is_good)
-        if flaw is not None and flaw.startswith("case:") and flaw not in entry.seen_cases:
-            entry.seen_cases = [*entry.seen_cases, flaw][-_SEEN_CASES_MAX:]
+            if skill is not None:
+                _count_skill(model, entry, skill, increment)
         entry.queue, entry.owners = request.queue, sorted({*entry.owners, request.agent_owner or ""})[:2]
         update_model_status(model, entry)
         save_score(ctx, entry)
+
+
+def _count_skill(model: ModelEntry, entry: ScoreEntry, skill: str, increment: int) -> None:
+    sums = entry.trust_by_skill
+    sums[skill] = sums.pop(skill, 0) + increment
+    if len(sums) > _SKILLS_MAX:
+        del sums[next(iter(sums))]
+    entry.score.varied_needed = count_varied_needed(model.catch_rate_min, sums.values())
 
 
 def update_model_status(model: ModelEntry, entry: ScoreEntry) -> None:
@@ -213,7 +266,8 @@ def update_model_status(model: ModelEntry, entry: ScoreEntry) -> None:
     score, both = entry.score, (entry.probes, entry.comparisons)
     is_distrusted = any(one.distrust >= build_distrust_test(model.catch_rate_min).threshold for one in both)
     if score.status == "shadow":
-        if not is_distrusted and all(one.trust >= build_trust_test(model.catch_rate_min).threshold for one in both):
+        has_enough = all(one.trust >= build_trust_test(model.catch_rate_min).threshold for one in both)
+        if has_enough and not is_distrusted and not score.varied_needed:
             score.status = "earned"
     elif is_distrusted:
         restart(entry)

@@ -16,7 +16,15 @@ import msgspec
 
 from sluicegate.processors.base.context import ProcessorState, StepContext
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.schemas.events import ApprovalRequest, ModelAnswer, Permit, ProbePlanted, ResolutionOutcome, VerdictRef
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    FindingKind,
+    ModelAnswer,
+    Permit,
+    ProbePlanted,
+    ResolutionOutcome,
+    VerdictRef,
+)
 from sluicegate.schemas.ids import BY_PROBE
 from sluicegate.streams.contract.topics import DAY_MS
 
@@ -34,8 +42,17 @@ class Vote(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The approver's key in the policy of that time; empty if they had none."""
 
 
+class StandingFinding(msgspec.Struct, omit_defaults=True):
+    """The finding of a resolved audit, after ``revision`` corrections."""
+
+    kind: FindingKind
+    revision: int = 0
+    proposed_by: dict[str, list[str]] = {}
+    """For each better finding that waits for a second person: who has sent it, and whom that counts for."""
+
+
 class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """One request. ``request`` is the encoded request without its payload, and empty once it is resolved."""
+    """One request. ``request`` is encoded without its payload. Once resolved, only an audit keeps it."""
 
     request: bytes
     job_id: str
@@ -72,6 +89,7 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The digest of the model's entry in the policy, and its fingerprint, when it answered."""
     outcome: ResolutionOutcome | None = None
     by: str | None = None
+    finding: StandingFinding | None = None
     resolved_at_ms: int = 0
     forget_at_ms: int = 0
 

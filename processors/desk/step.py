@@ -24,6 +24,7 @@ from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
 from sluicegate.processors.desk import cross_agent, model_review, probes, scores
 from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
+from sluicegate.processors.desk.corrections import on_correction
 from sluicegate.processors.desk.eligibility import journal_alias_matches, resolve_voter
 from sluicegate.processors.desk.logins import apply_logins, on_login
 from sluicegate.processors.desk.permit_commands import on_permit_command
@@ -57,6 +58,7 @@ from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
     Comparison,
+    Correction,
     Duty,
     Event,
     Handling,
@@ -339,6 +341,7 @@ HANDLERS: Final[Handlers[DeskState]] = {
     (REQUESTS, ProbePlanted): probes.on_planted,
     (VERDICTS, ModelVerdict): model_review.on_model_verdict,
     (VERDICTS, Verdict): on_verdict,
+    (VERDICTS, Correction): on_correction,
     (VERDICTS, Viewed): on_viewed,
     (VERDICTS, Handling): desk_handling.on_handling,
     (VERDICTS, Duty): desk_duty.on_duty,

@@ -23,7 +23,7 @@ from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk.eligibility import has_active_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk
-from sluicegate.schemas.events import ApprovalRequest, Verdict, VerdictKind
+from sluicegate.schemas.events import ApprovalRequest, Correction, Verdict, VerdictKind
 
 EVIDENCE_ATTRIBUTES: Final = {"decision_ts": "decision_ts_ms"}
 """Fields of the evidence contract that have another name in a verdict."""
@@ -79,7 +79,7 @@ def check_verdict(
     content_fault = (
         _check_chat(ctx, verdict, request)
         or _check_choice(verdict, request)
-        or _check_error_finding(verdict)
+        or check_error_finding(verdict.choice, verdict)
         or _check_edits(verdict, request)
         or _check_permit(verdict, request)
     )
@@ -128,9 +128,9 @@ def _check_choice(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str]
     return None
 
 
-def _check_error_finding(verdict: Verdict) -> tuple[str, str] | None:
+def check_error_finding(choice: str | None, verdict: Verdict | Correction) -> tuple[str, str] | None:
     """Check that an error finding has a class, a severity and a note, and that others have no class or severity."""
-    if verdict.choice not in ERROR_FINDINGS:
+    if choice not in ERROR_FINDINGS:
         has_error_fields = verdict.error_class is not None or verdict.severity is not None
         return ("bad_finding", "only an error has a class and a severity; leave them out") if has_error_fields else None
     missing = [
@@ -143,7 +143,7 @@ def _check_error_finding(verdict: Verdict) -> tuple[str, str] | None:
         if not value
     ]
     if missing:
-        return "incomplete", f"`{verdict.choice}` needs {', '.join(f'`{name}`' for name in missing)}; say what is wrong"
+        return "incomplete", f"`{choice}` needs {', '.join(f'`{name}`' for name in missing)}; say what is wrong"
     if len(verdict.error_class or "") > ERROR_CLASS_CHARS_MAX:
         return (
             "bad_finding",

@@ -115,6 +115,7 @@ def _resolve_verdict_voter(
         or _check_batch(verdict, request, duty)
         or _check_sole_editor(ctx, verdict, entry, request, voter, person)
         or _check_sign_off(ctx, request, person)
+        or (None if verdict.permit is None else scores.check_permit_giver(ctx, person))
         or _check_constraints_merge(ctx, verdict, entry, request)
         or voter
     )
@@ -246,7 +247,11 @@ def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: A
     evidence = _get_verdicts(entry, "approve")
     constraints = _merge_constraints(ctx, request, [approval.constraints for approval in evidence])
     permits = [vote.permit for vote in entry.votes if vote.ref.verdict == "approve"]
-    resolve(ctx, request, entry, "approved", person, evidence, constraints, verdict, merge_permits(permits))
+    permit, givers = merge_permits(permits), [approval.approver_id for approval in evidence]
+    if permit is not None and any(scores.is_flagged(ctx, giver) for giver in givers):  # flagged since their verdict
+        permit = None
+    scores.remember_permit(ctx, givers, request.agent_id, permit)
+    resolve(ctx, request, entry, "approved", person, evidence, constraints, verdict, permit)
     desk_second.draw_after_grant(ctx, entry, request)
 
 

@@ -119,7 +119,7 @@ def ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice:
         ceiling=constraints,
         facts=ruling.computed.facts,
         all_evaluated=not ruling.judgement.errors,
-        effects=ruling.reading.effects,
+        reading=ruling.reading,
         first_review=choice.first_review,
     )
 

@@ -8,7 +8,7 @@ Audits find mistakes in jobs that ran without anybody being asked. For a job tha
    audited. The draw is written to `agent.audits` even if the job is not selected, so that reports know the whole
    population.
 3. A selected job becomes a request at the desk. People who approved the job may not audit it.
-4. `on_finding` records the answer: correct, wrong or harmful.
+4. `on_finding` records the answer: correct, wrong or harmful. `on_correction` replaces a mistaken answer.
 
 Jobs that run under a permit are sampled even if the policy has no audit document. If such a job is found wrong or
 harmful, its permit ends.
@@ -34,7 +34,9 @@ from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.requests import build_job_request
 from sluicegate.processors.gate.state import GateContext, JobEntry, Sample, load_job, save_job
 from sluicegate.schemas.events import (
+    FINDINGS,
     AuditDrawn,
+    CorrectionForwarded,
     Finding,
     FindingKind,
     IncidentRecorded,
@@ -45,10 +47,10 @@ from sluicegate.schemas.events import (
     RuleRef,
 )
 from sluicegate.schemas.ids import derive_id
-from sluicegate.streams.contract.topics import AUDITS
+from sluicegate.streams.contract.topics import AUDITS, DAY_MS
 
-CHOICES: Final[tuple[FindingKind, ...]] = ("correct", "wrong", "harmful")
-"""What an auditor may choose."""
+FINDING_RETENTION_MS: Final = 31 * DAY_MS
+"""How long a finding is kept. This is longer than the desk accepts a correction."""
 DUE_SEC: Final = 86_400
 """How long people have for an audit if the policy does not say."""
 REQUEST_BYTES_MAX: Final = 900_000
@@ -69,6 +71,22 @@ class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     permit_ids: list[str] = []
     """The permits that the job ran under, and the permit that its approval may have given."""
     permitted_scopes: list[str] = []
+
+
+class _KeptFinding(msgspec.Struct, kw_only=True):
+    """A finding that can still be corrected."""
+
+    sample: PendingAudit
+    finding: Finding
+    scored_before: Scored
+    """How the job would count without the finding."""
+    counted_at: tuple[int, str] | None
+    """What `trust.get_level_marker` returned when the finding was counted; None if it was not counted."""
+    forget_at_ms: int
+
+
+def _finding_name(request_id: str) -> str:
+    return f"finding/{request_id}"
 
 
 def _entry_name(request_id: str) -> str:
@@ -174,7 +192,7 @@ def _request_audit(
         ctx, intent, job, "audit", sample.rules, reason, job.judged.constraints, sample.facts, due_sec
     )
     request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
-    request.choices, request.ended = list(CHOICES), draw.outcome
+    request.choices, request.ended = list(FINDINGS), draw.outcome
     request.approved_by = job.approval.approved_by
     request.excluded = sorted({*request.excluded, *job.approval.approved_by})
     # The people who gave the job's permit are excluded only if somebody else can audit it. Unlike an approver, they
@@ -196,7 +214,7 @@ def _request_audit(
 def on_finding(ctx: GateContext, event: Resolution) -> None:
     """Record the finding of an audit and count it in the agent's trust."""
     sample = ctx.get(_entry_name(event.request_id), PendingAudit)
-    choice = next((option for option in CHOICES if option == event.choice), None)
+    choice = next((option for option in FINDINGS if option == event.choice), None)
     by = get_decider(event)
     if sample is not None and event.is_erased:
         ctx.delete(_entry_name(event.request_id))
@@ -205,12 +223,39 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
     if sample is None or choice is None or by is None:
         ctx.note("finding", "not an open audit", event.job_id, ctx.key)
         return
-    ctx.note("finding", f"{choice} by {by}", event.job_id, ctx.key)
-    if choice == "harmful":  # this only records the incident; `trust.on_finding` below counts it as an error
-        detail = f"found harmful: {event.error_class}, {event.severity}"
-        ctx.journal(IncidentRecorded, job_id=event.job_id, agent_id=ctx.key, detail=detail)
+    ctx.delete(_entry_name(event.request_id))
+    finding = _build_finding(ctx, sample, event, choice, by, event.verdicts[-1].reason)
+    _record_finding(ctx, sample, finding, is_reliable=not event.is_unreliable)
+
+
+def on_correction(ctx: GateContext, event: CorrectionForwarded) -> None:
+    """Replace a finding, also in the agent's trust. A level or a permit that the finding has ended stays ended."""
+    kept = ctx.get(_finding_name(event.request_id), _KeptFinding)
+    if kept is None or event.revision <= kept.finding.revision:
+        ctx.note("finding", "nothing to correct", event.job_id, ctx.key)
+        return
+    sample = kept.sample
+    finding = _build_finding(ctx, sample, event, event.finding, f"person/{event.by}", event.reason)
+    finding.revision, finding.replaces = event.revision, kept.finding.finding
+    # Between `wrong` and `harmful`, the job remains the same error, which must not count at a second level.
+    remains_error = "correct" not in (finding.finding, finding.replaces)
+    restored = sample.scored if remains_error else msgspec.structs.replace(kept.scored_before)
+    if kept.counted_at is not None:
+        trust.undo_finding(ctx, sample.domain, kept.finding, sample.scored, restored, kept.counted_at)
+    sample.scored = restored
+    _record_finding(ctx, sample, finding, kept.scored_before)
+
+
+def _build_finding(
+    ctx: GateContext,
+    sample: PendingAudit,
+    event: Resolution | CorrectionForwarded,
+    choice: FindingKind,
+    by: str,
+    note: str | None,
+) -> Finding:
     ctx.state.audits += 1
-    finding = Finding(
+    return Finding(
         **ctx.build_journal_fields(),
         number=ctx.state.audits,
         agent_id=ctx.key,
@@ -220,29 +265,50 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
         finding=choice,
         error_class=event.error_class,
         severity=event.severity,
-        note=event.verdicts[-1].reason,
+        note=note,
         by=by,
         stratum=sample.inclusion.stratum,
         probability=format_probability(sample.inclusion.probability),
     )
+
+
+def _record_finding(
+    ctx: GateContext, sample: PendingAudit, finding: Finding, before: Scored | None = None, *, is_reliable: bool = True
+) -> None:
+    """Write a finding and act on it. For a correction, ``before`` is how the job would count without any finding."""
+    ctx.note("finding", f"{finding.finding} by {finding.by}", sample.job_id, ctx.key)
+    if finding.finding == "harmful":  # this only records the incident; `trust.on_finding` below counts it as an error
+        detail = f"found harmful: {finding.error_class}, {finding.severity}"
+        ctx.journal(IncidentRecorded, job_id=sample.job_id, agent_id=ctx.key, detail=detail)
     ctx.send(AUDITS, ctx.key, finding, f"gate/{ctx.key}/audit/{finding.number}")
-    if not event.is_unreliable:
+    kept = _KeptFinding(
+        sample=sample,
+        finding=msgspec.structs.replace(finding, note=None),
+        scored_before=before or msgspec.structs.replace(sample.scored),
+        counted_at=None,
+        forget_at_ms=ctx.at_ms + FINDING_RETENTION_MS,
+    )
+    if is_reliable:
+        kept.counted_at = trust.get_level_marker(ctx, sample.domain)[0], sample.version
         trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
-    if choice != "correct":
-        end_permits(ctx, sample.permit_ids, "found_wrong", by=by, job_id=sample.job_id)
-        distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, by)
-    ctx.delete(_entry_name(event.request_id))
+    if finding.finding != "correct":
+        end_permits(ctx, sample.permit_ids, "found_wrong", by=finding.by, job_id=sample.job_id)
+        distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, finding.by)
+    ctx.put_expiring(_finding_name(finding.request_id), kept, queue="findings", new=not finding.revision)
     job = load_job(ctx, sample.job_id)
-    if job is not None and job.review.audit_id == event.request_id:
+    if job is not None and job.review.audit_id == finding.request_id:
         job.review.scored = sample.scored
         save_job(ctx, sample.job_id, job)
 
 
 def record_wrong_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count a job that reviewers say should not have run. The caller writes the job's entry."""
-    sample = None if job.review.audit_id is None else ctx.get(_entry_name(job.review.audit_id), PendingAudit)
-    if sample is None or job.review.audit_id is None:
-        trust.record_event(ctx, "found_wrong", job.review.scored, job.review.domain, job_id)
+    audit_id = job.review.audit_id or ""
+    if (sample := ctx.get(_entry_name(audit_id), PendingAudit)) is not None:
+        trust.record_event(ctx, "found_wrong", sample.scored, sample.domain, job_id)
+        ctx.put(_entry_name(audit_id), sample)
         return
-    trust.record_event(ctx, "found_wrong", sample.scored, sample.domain, job_id)
-    ctx.put(_entry_name(job.review.audit_id), sample)
+    trust.record_event(ctx, "found_wrong", job.review.scored, job.review.domain, job_id)
+    if (kept := ctx.get(_finding_name(audit_id), _KeptFinding)) is not None:
+        kept.sample.scored = kept.scored_before = job.review.scored  # no correction of the audit undoes this error
+        ctx.put(_finding_name(audit_id), kept)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.gate import refusals
+from sluicegate.processors.gate import refusals, trust
 from sluicegate.processors.gate.ask import remember_denial
 from sluicegate.processors.gate.identical_calls import find_denial
 from sluicegate.processors.gate.limits import refuse_if_bad_sender
@@ -75,6 +75,7 @@ def on_confirmation(ctx: GateContext, event: Confirmation) -> None:
     ctx.state.open_requests -= 1
     if event.answer == "declined":
         remember_denial(ctx, intent, job)
+        trust.record_objection(ctx, event.job_id, job)
         close_job(ctx, intent, job, "denied", DECLINED_REASON, BY_USER)
     elif event.answer == "nobody" or is_denied:
         job.phase = "held"

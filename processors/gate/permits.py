@@ -56,6 +56,7 @@ from sluicegate.schemas.events import (
     PermitEvent,
     PermitGiven,
     PermitOffered,
+    PermitsRecalled,
     PermitTerms,
     Resolution,
     RuleRef,
@@ -421,6 +422,14 @@ def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:
         principal=f"person/{event.by}",
         ref=event.permit_id,
     )
+
+
+def on_recall(ctx: GateContext, event: PermitsRecalled) -> None:
+    """End the permits of a reviewer who is now flagged. Agents can read the journal, so the note names nobody."""
+    stored = (store.load_permit(ctx, permit_id) for permit_id in store.list_permit_ids(ctx))
+    recalled = [permit.given.permit_id for permit in stored if permit and event.person in permit.given.given_by]
+    store.end_permits(ctx, recalled, "revoked", reason="its jobs would now need a second review")
+    ctx.note("permit", f"{len(recalled)} recalled", None, ctx.key)
 
 
 def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str | None:

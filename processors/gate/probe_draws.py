@@ -42,6 +42,8 @@ class PendingProbe(msgspec.Struct, kw_only=True):
     has_source_ended: bool = False
     is_source_right: bool = False
     """Whether the real call was approved as it was, or found correct."""
+    turn: int = 0
+    """For a model: the number of this probe under its first rule."""
 
     def to_event(self, skipped: str | None = None) -> ProbePlanted:
         """Return the event for the desk, still without a probe."""
@@ -84,6 +86,10 @@ def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> No
     choices = Choices(f"draw {source_id}")
     is_for_people = choices.pick(range(10**6)) * probability < Decimal(repr(people_rate)) * 10**6
     pending = PendingProbe(intent=intent, source=request, is_for_people=is_for_people)
+    if request.model_rules:
+        counts = {rule: count for rule, count in ctx.state.model_probes.items() if rule in ctx.control.policy.rule_keys}
+        pending.turn = counts.get(request.model_rules[0], 0)
+        ctx.state.model_probes = counts | {request.model_rules[0]: pending.turn + 1}
     if len(msgspec.msgpack.encode(pending)) > SOURCE_BYTES_MAX:
         end_pending(ctx, pending.to_event("too_large"))
         return

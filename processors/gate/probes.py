@@ -52,6 +52,7 @@ class _Call(NamedTuple):
     why: str = ""
     path: PathSteps = ()
     right_payload: Any = None
+    skill: str = ""
 
 
 def on_timer(ctx: GateContext, event: TimerFired) -> None:
@@ -92,18 +93,23 @@ class _ProbeMaker:
         real_salt = ctx.control.keys.open(self._source.payload)[1]
         self._salt = hashlib.sha256(real_salt + self._source.request_id.encode()).digest()[:SALT_BYTES]
         self._choices = Choices(self._salt.hex())
-        self._job_id = imitate_id(self._source.job_id, self._choices)
-        session = self._open(self._source.session)
-        self._session: dict[str, Any] = session if isinstance(session, dict) else {}
+        self._job_id = imitate_id(self._source.job_id, self._choices, self._source.correlation_id or "")
+        self._session: dict[str, Any] = {}
+        # The request's session differs from the intent's if a front end has signed the user's words.
+        for sealed in (pending.intent.session, self._source.session):
+            if isinstance(session := self._open(sealed), dict):
+                self._session |= session
 
     def choose(self) -> Probe | None:
         """Return the probe that is most like the real request.
 
         If probes were more often high-risk than real requests, people would learn that.
         """
-        groups = [self._iter_changed_calls(), self._iter_cases()] if self._pending.has_source_ended else []
-        if self._pending.uses_case or (self._source.model_id and not self._choices.pick(range(3))):
-            groups = [self._iter_cases(), *groups[:1]]
+        groups = [self._iter_changed_calls()] if self._pending.has_source_ended else []
+        if groups and self._source.model_id:  # a model cannot earn a rule on one kind of flaw
+            groups.insert(0, self._iter_changed_calls(self._pending.turn))
+        prefers_case = self._pending.uses_case or (self._source.model_id and not self._choices.pick(range(3)))
+        groups.insert(0 if prefers_case else len(groups), self._iter_cases())
         for calls in groups:
             fallback = None
             for call in islice(calls, CANDIDATES_MAX):
@@ -141,20 +147,26 @@ class _ProbeMaker:
                 )
                 yield _Call(case.topic, payload, case.request or "", context, output, case.flaw, case.why)
 
-    def _iter_changed_calls(self) -> Iterator[_Call]:
+    def _iter_changed_calls(self, turn: int | None = None) -> Iterator[_Call]:
+        """Yield the real call with each flaw that fits it. With ``turn``, use only the kind whose turn it is."""
         source, action = self._source, self._ctx.control.policy.get_action(self._source.topic)
         request = self._session.get("request")
         parts = [self._open(source.payload), request if isinstance(request, str) else ""]
         parts += [self._open(source.context), self._open(source.output)]
         # The page shows a conversation's earlier calls, so within one, the references must stay as they are.
-        real = _Call(source.topic, *(parts if source.correlation_id else renumber(parts, self._job_id)))
+        real = _Call(
+            source.topic, *(parts if source.correlation_id else renumber(parts, f"numbers {self._salt.hex()}"))
+        )
         own_words = self._ctx.control.policy.desk.probes.flaws
-        for flaw in list_flaws(action, real.payload, real.request, real.context, self._choices, own_words):
-            if flaw.may_be_correction and not self._pending.is_source_right:
+        flaws = list_flaws(action, real.payload, real.request, real.context, self._choices, own_words)
+        flaws = [flaw for flaw in flaws if self._pending.is_source_right or not flaw.may_be_correction]
+        skills = sorted({flaw.skill for flaw in flaws})
+        for flaw in flaws:
+            if turn is not None and flaw.skill != skills[turn % len(skills)]:
                 continue
             payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)
             wrong = real._replace(payload=payload, output=output, right_payload=real.payload)
-            yield wrong._replace(flaw=flaw.kind, why=flaw.why, path=flaw.path)
+            yield wrong._replace(flaw=flaw.kind, why=flaw.why, path=flaw.path, skill=flaw.skill)
 
     def _build_intent(self, call: _Call) -> Intent:
         real, session = self._pending.intent, self._session | {"request": call.request}
@@ -171,7 +183,7 @@ class _ProbeMaker:
         )
         if call.path:
             return intent
-        conversation = real.correlation_id and imitate_id(real.correlation_id, Choices(self._job_id))
+        conversation = real.correlation_id and imitate_id(real.correlation_id, Choices(f"chat {self._salt.hex()}"))
         return replace(intent, correlation_id=conversation, conversation_id=None, tool_hash=None, parents=[])
 
     def _judge(self, call: _Call) -> ApprovalRequest | None:
@@ -179,9 +191,12 @@ class _ProbeMaker:
         ctx, intent = self._ctx.build_scratch(), self._build_intent(call)
         job = create_job(ctx, intent, ctx.state.seq)  # the number of this step's note, so it belongs to no job
         content = open_content(ctx, intent)
-        reading = (
-            content if isinstance(content, Unreadable) else read_content(get_history(ctx), ctx.control.keys, content)
-        )
+        if isinstance(content, Unreadable):
+            return None
+        if self._source.is_session_trusted and ctx.control.policy.get_action(call.topic).trusts_front_end:
+            # No front end has signed the probe's words, but they must appear where those of the real request did.
+            content = content._replace(session=replace(content.session, request=call.request))
+        reading = read_content(get_history(ctx), ctx.control.keys, content)
         if isinstance(reading, Unreadable):
             return None
         keep_title_and_tags(ctx, intent, job, reading)
@@ -212,7 +227,7 @@ class _ProbeMaker:
         return replace(
             request,
             **{name: getattr(source, name) for name in same},
-            request_id=derive_id("audit", request.request_id),
+            request_id=derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits),
             output=None if output is None and source.output is None else self._seal(output, "output"),
             output_hash=source.output_hash and hash_payload(_encode(output), self._salt),
         )
@@ -231,6 +246,7 @@ class _ProbeMaker:
             topic=request.topic,
             queue=request.queue,
             flaw=call.flaw,
+            skill=call.skill or call.flaw,
             why=self._seal(call.why, "why"),
             correcting_paths=[*corrections],
             corrected_sha256=[hash_payload(*one) for one in edited if not isinstance(one, str)],

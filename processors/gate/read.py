@@ -16,6 +16,7 @@ stage and the next one, and an expensive reading can be made in another process 
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
@@ -109,7 +110,7 @@ def _open_session(ctx: GateContext, intent: Intent) -> Session:
     Raises KeyErased.
     """
     action = ctx.control.policy.get_action(intent.topic)
-    if intent.session is None or not (action.reads_arguments or action.text_facts):
+    if intent.session is None or not (action.reads_arguments or action.text_facts or action.trusts_front_end):
         return NO_SESSION
     try:
         claimed = from_json(ctx.control.keys.open(intent.session)[0], Session)
@@ -204,6 +205,9 @@ def build_reading(history: ReadingHistory, keys: Keyring, content: Content, find
     if findings.effects:
         shown = msgspec.json.encode(select_shown(findings.effects))
         reading.effects = _seal_like_payload(keys, intent, shown)
+    if action.trusts_front_end and content.session.request and _may_ask(policy, intent, findings):
+        trusted = json.dumps({"request": content.session.request})
+        reading.signed_session = _seal_like_payload(keys, intent, trusted.encode())
     if content.is_edited:
         reading.edited = EditedPayload(payload=intent.payload, job_hash=intent.job_hash)
     return reading
@@ -219,11 +223,15 @@ def _seal_like_payload(keys: Keyring, intent: Intent, text: bytes) -> Sealed:
     return keys.seal(text, salt, key_id, intent.job_id) if key_id else wrap_unencrypted(text, salt)
 
 
+def _may_ask(policy: CompiledPolicy, intent: Intent, findings: Findings) -> bool:
+    tags = merge_tags(policy.get_action(intent.topic), (*intent.risk_tags, *findings.tags))
+    return policy.may_ask(intent.topic, tags)
+
+
 def _iter_scopes(history: ReadingHistory, keys: Keyring, content: Content, findings: Findings) -> Iterator[Scope]:
     """Yield what permits can name in a job. Most jobs match no rule that asks, so they need no scopes."""
     policy, intent = history.policy, content.intent
-    tags = merge_tags(policy.get_action(intent.topic), (*intent.risk_tags, *findings.tags))
-    if not policy.may_ask(intent.topic, tags):
+    if not _may_ask(policy, intent, findings):
         return
     durations: list[ScopeDuration] = ["time"]
     if intent.correlation_id is not None and asks_once(policy, intent.topic):
@@ -273,5 +281,6 @@ def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading)
         scopes=[replace(scope, subject=with_key_id(scope.subject, key_id), rules=[]) for scope in reading.scopes],
         title=with_key_id(reading.title, key_id),
         effects=with_key_id(reading.effects, key_id),
+        signed_session=with_key_id(reading.signed_session, key_id) if action.trusts_front_end else None,
         edited=edited if content.is_edited else None,
     )

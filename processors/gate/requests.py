@@ -10,13 +10,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import identical_calls, trust
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
-from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, RequestKind, RuleRef, Sealed
+from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, Reading, RequestKind, RuleRef
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 
 if TYPE_CHECKING:
@@ -50,7 +51,7 @@ def open_request(
     ceiling: str,
     facts: list[Fact],
     all_evaluated: bool = True,
-    effects: Sealed | None = None,
+    reading: Reading | None = None,
     first_review: FirstReview | None = None,
 ) -> str:
     """Open an approval request and return its id. The job waits for the request's resolution.
@@ -74,7 +75,7 @@ def open_request(
         offer = job.approval.offer
         request.offered_scopes, request.permit = offer.scopes, offer.maximum
         request.conversation_permit = offer.for_conversation
-        request.effects = effects
+        _add_reading(ctx, request, reading or Reading())
         request.identical_calls = others
         identical_calls.add_request(ctx, intent, request.request_id)
         if first_review is not None:
@@ -86,6 +87,14 @@ def open_request(
     job.approval.questions = []
     send_request(ctx, request)
     return request.request_id
+
+
+def _add_reading(ctx: GateContext, request: ApprovalRequest, reading: Reading) -> None:
+    """Add what the gate has read. Words that a front end has signed replace those that the agent reports."""
+    request.effects = reading.effects
+    request.session = reading.signed_session or request.session
+    trusts_adapter = ADAPTER in ctx.control.policy.get_action(request.topic).request_from
+    request.is_session_trusted = trusts_adapter or reading.signed_session is not None
 
 
 def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRef]) -> None:

@@ -98,10 +98,11 @@ def decide_on_reading(
     if decision.asks != "nobody":
         job.asks = decision.asks
     job.judged.policy_digest = decision.policy_digest
-    job.review.domain = trust.get_counted_domain(ctx, intent.topic)
+    trust.plan_scoring(ctx, intent, job, ruling.computed.subject)
     if decision.decision == "DENY":
         _deny(ctx, intent, job, ruling)
         return
+    job.submitted_under = ""
     job.sample = audits.plan_sample(ctx, job, ruling.computed, ruling.rules)
     get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
 
@@ -122,7 +123,9 @@ def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading
 
 
 def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> None:
-    if trust.is_policy_violation(ruling.rules):
+    # The agent is not to blame for what has changed while its job waited: the policy, the time, or a reviewer's edit.
+    is_as_submitted = job.submitted_under == ctx.control.policy.snapshot_digest
+    if is_as_submitted and trust.is_policy_violation(ruling.rules):
         trust.record_violation(ctx, "policy_violation", intent.job_id)
     if job.attempt.lost:
         close_job(ctx, intent, job, "denied", ruling.judgement.reason, "policy")

@@ -109,6 +109,8 @@ class GateState(ProcessorState, kw_only=True, omit_defaults=True):
     permit_events: int = 0
     probes_owed: int = 0
     """How many probes for people were drawn but could not be made. The next requests take their place."""
+    model_probes: dict[str, int] = msgspec.field(default_factory=dict)
+    """How many probes were drawn for a model under each rule of the policy, so that the kinds of flaw take turns."""
     incident_at_ms: int = 0
     """When an incident was last reported. Permits that were offered before then can no longer be given."""
     reports: int = 0
@@ -346,6 +348,8 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
     """The encoded intent as it was signed, or as a reviewer has edited it."""
     control_offset: int = -1
     """The control offset when the job arrived. Only revocations after this offset apply to the job."""
+    submitted_under: str = ""
+    """The digest of the policy that the agent could know; empty once the job has had a decision."""
     is_in_flight: bool = False
     """Whether the job is counted in `GateState.in_flight`."""
     hold_sec: int = 0
@@ -364,11 +368,14 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
 
 def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntry:
     """Return the entry of a job that has just arrived."""
+    active = ctx.control.state.active
+    is_policy_newer = active is not None and active.appended_at_ms > ctx.record.timestamp_ms
     return JobEntry(
         phase="held",
         job_hash=intent.job_hash,
         submission_seq=submission_seq,
         control_offset=ctx.control.offset,
+        submitted_under="" if is_policy_newer else ctx.control.policy.snapshot_digest,
         judged=Judged(constraints=intent.constraints),
     )
 

@@ -87,6 +87,7 @@ from sluicegate.schemas.events import (
     ComparisonAnswered,
     Confirmation,
     ConversationEnded,
+    CorrectionForwarded,
     Delivery,
     Event,
     Incident,
@@ -95,6 +96,7 @@ from sluicegate.schemas.events import (
     JobOutcome,
     NotWithdrawn,
     PermitCommandForwarded,
+    PermitsRecalled,
     Quarantined,
     Question,
     ReadingEvent,
@@ -151,7 +153,7 @@ def is_urgent(event: Event | None) -> bool:
     """Return whether an input may overtake an agent's intents. An approval must not overtake a cancellation."""
     if isinstance(event, Resolution):
         return event.outcome != "approved" or event.origin != "gate" or event.kind in _NON_BLOCKING_HANDLERS
-    return isinstance(event, (Incident, PermitCommandForwarded, Question))
+    return isinstance(event, (Incident, PermitCommandForwarded, CorrectionForwarded, Question))
 
 
 # --- what agents send
@@ -309,6 +311,7 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
         close_job(ctx, intent, job, "unknown", reason or "the worker was lost and nobody approved another attempt", by)
     elif event.outcome == "denied":
         remember_denial(ctx, intent, job, event)
+        trust.record_objection(ctx, event.job_id, job)
         close_job(ctx, intent, job, "denied", reason, by)
     elif event.outcome == "expired":
         close_job(
@@ -341,6 +344,8 @@ def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Reso
         audits.record_approver(job, person)
         approval.is_by_person = True
     approval.is_unreliable = event.is_unreliable
+    if event.is_corrected and event.kind == "intent":
+        trust.record_objection(ctx, event.job_id, job)
     permits.give_approved_permit(ctx, intent, job, event)
     if event.edits is None:
         resume(ctx, intent, job)
@@ -420,6 +425,8 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     """
     if job.attempt.violated:
         return
+    if job.approval.confirmation == "prompted" and not event.succeeded:  # a coding agent reports no `declined`
+        trust.record_objection(ctx, event.job_id, job)
     is_destroyed = event.choice == DESTROY
     if (event.interrupted or job.attempt.overdue) and not is_destroyed:
         return
@@ -609,6 +616,8 @@ HANDLERS: Final[Handlers[GateState]] = {
     (INTENTS, UserRequest): conversations.on_user_request,
     (INTENTS, ConversationEnded): conversations.on_conversation_ended,
     (RESOLUTIONS, PermitCommandForwarded): permits.on_permit_command,
+    (RESOLUTIONS, PermitsRecalled): permits.on_recall,
+    (RESOLUTIONS, CorrectionForwarded): audits.on_correction,
     (RESOLUTIONS, Question): on_question,
     (RESOLUTIONS, Resolution): on_resolution,
     (RESOLUTIONS, ComparisonAnswered): on_compared,

@@ -22,15 +22,24 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.people.requests import RequestedAction
-from sluicegate.policies.trust.autonomy import LevelTransition, ScoredJob, TrustEvent, TrustEventKind, set_score_level
+from sluicegate.policies.rules.evaluate import RANKS, Subject
+from sluicegate.policies.trust.autonomy import (
+    LevelTransition,
+    ScoredJob,
+    Slice,
+    TrustEvent,
+    TrustEventKind,
+    set_score_level,
+)
 from sluicegate.policies.trust.autonomy import TrustScore as Score
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
-from sluicegate.processors.gate.state import GateContext
+from sluicegate.processors.gate.state import GateContext, JobEntry
 from sluicegate.schemas.events import (
     Closed,
     Finding,
     FindingKind,
+    Intent,
     LevelChanged,
     LevelChangeType,
     Resolution,
@@ -113,10 +122,42 @@ def record_violation(ctx: GateContext, kind: TrustEventKind, job_id: str | None,
         record_event(ctx, kind, None, domain, job_id, by)
 
 
-def get_counted_domain(ctx: GateContext, topic: str) -> str | None:
-    """Return the domain in which a job of this topic counts; None if it does not count."""
-    terms = ctx.control.policy.autonomy
-    return None if terms is None or not terms.is_counted(topic) else terms.get_domain(topic)
+def plan_scoring(ctx: GateContext, intent: Intent, job: JobEntry, subject: Subject) -> None:
+    """Store in a judged job's entry in which domain the job counts, and which promotion would free it."""
+    terms, scored = ctx.control.policy.autonomy, job.review.scored
+    if scored.status != "open":  # it was counted before this judgement, for example because a reviewer edited it
+        return
+    job.review.domain = None
+    if terms is None:
+        return
+    may_wait = job.decision == "REQUIRE_APPROVAL" or job.judged.is_only_observed
+    # If the agent has asked for a person, the job would wait at every level. An edited job is not the agent's work.
+    may_be_freed = may_wait and intent.ask is None and not job.approval.edits
+    scored.freed_by_level = _find_freeing_level(ctx, subject) if may_be_freed else 0
+    scored.has_counted_topic = terms.is_counted(intent.topic)
+    if scored.has_counted_topic or scored.freed_by_level:
+        job.review.domain = terms.get_domain(intent.topic)
+
+
+def _find_freeing_level(ctx: GateContext, subject: Subject) -> int:
+    """Return the lowest higher level that allows a job which the agent's own level does not; 0 if there is none."""
+    policy = ctx.control.policy
+    is_enforced = RANKS[policy.judge(subject).decision] >= RANKS["REQUIRE_APPROVAL"]
+
+    def is_allowed(level: int) -> bool:
+        judgement = policy.judge(msgspec.structs.replace(subject, level=level))
+        if not is_enforced:
+            judgement = judgement.observed or judgement
+        return RANKS[judgement.decision] < RANKS["REQUIRE_APPROVAL"]
+
+    lowest = next((level for level in policy.levels or () if level >= subject.level and is_allowed(level)), 0)
+    return lowest if lowest > subject.level else 0
+
+
+def record_objection(ctx: GateContext, job_id: str, job: JobEntry) -> None:
+    """Count that a person has denied or corrected a job. The caller writes the job's entry."""
+    if job.review.scored.freed_by_level:
+        record_event(ctx, "objected", job.review.scored, job.review.domain, job_id)
 
 
 def record_event(
@@ -151,6 +192,9 @@ def _apply_event(
         event = TrustEvent(ctx.at_ms * 1_000, kind)
         for change in terms.apply_event(trust, event, job, terms.slice_micros):
             _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
+        if kind == "objected" and trust.request_id is not None and (unmet := terms.find_unmet_criterion(trust)):
+            withdraw_request(ctx, trust.request_id, unmet)  # the request still shows the better record
+            trust.request_id = trust.requested_level = None
     ctx.put(_entry_name(domain), trust)
 
 
@@ -183,6 +227,25 @@ def on_finding(ctx: GateContext, domain: str | None, finding: Finding, job: Scor
         ctx.put(_entry_name(domain), trust)
 
 
+def undo_finding(
+    ctx: GateContext, domain: str | None, finding: Finding, job: ScoredJob, before: ScoredJob, marker: tuple[int, str]
+) -> None:
+    """Take back what `on_finding` has counted. ``before`` and ``marker`` are from just before that call."""
+    terms = ctx.control.policy.autonomy
+    if domain is None or terms is None:
+        return
+    domain = _resolve_domain(ctx, domain)
+    trust = _load_trust(ctx, domain)
+    if trust is None or (trust.level_changes, trust.version) != marker:  # all counts were reset since
+        return
+    terms.undo_finding(trust, job, before)
+    trust.found[finding.finding] = max(0, trust.found.get(finding.finding, 0) - 1)
+    trust.errors_found = [
+        one for one in trust.errors_found if (one.at_ms, one.job_id) != (finding.at_ms, finding.job_id)
+    ]
+    ctx.put(_entry_name(domain), trust)
+
+
 def journal_scores(ctx: GateContext) -> None:
     """Journal each score that this step has changed: in the step's `Closed` event, or else in a `ScoreChanged`."""
     terms = ctx.control.policy.autonomy
@@ -205,8 +268,8 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
     """Return a score in its journal form: all totals, but only the time buckets that have changed."""
     old, new = set(before.slices), set(after.slices)
     # A slice that no longer exists is journaled with counts of zero.
-    counts = {start: (0, 0) for start, _, _ in old - new}
-    counts |= {start: (good, bad) for start, good, bad in new - old}
+    changed = {part.start_us: Slice(part.start_us) for part in old - new}
+    changed |= {part.start_us: part for part in new - old}
     return TrustScore(
         domain=domain,
         successes=after.successes,
@@ -216,9 +279,7 @@ def _score_since(before: Trust, after: Trust, domain: str) -> TrustScore:
         drift=after.drift,
         level_asked_for=after.requested_level,
         request_id=after.request_id,
-        changed_slices=[
-            ScoreSlice(start_us=start, successes=good, errors=bad) for start, (good, bad) in sorted(counts.items())
-        ],
+        changed_slices=[ScoreSlice(**part._asdict()) for part in sorted(changed.values())],
     )
 
 
@@ -360,12 +421,12 @@ def _request_promotion(ctx: GateContext, trust: Trust, domain: str, change: Leve
     before = change.before
     policy = ctx.control.policy
     evidence = {
+        **({} if policy.autonomy is None else policy.autonomy.summarize_evidence(before)),
         "agent_id": ctx.key,
         "agent_version": trust.version,
         "level": before.level,
         "level_asked_for": change.level,
         **({"domain": domain} if domain else {}),
-        **({} if policy.autonomy is None else policy.autonomy.summarize_evidence(before)),
         "findings": {kind: trust.found.get(kind, 0) for kind in _FINDING_EVENTS},
         "errors_found": [msgspec.structs.asdict(error) for error in trust.errors_found],
     }
@@ -373,7 +434,7 @@ def _request_promotion(ctx: GateContext, trust: Trust, domain: str, change: Leve
     queue, tier = policy.requests.choose_queue_and_tier(
         action, RequestedAction(ctx.key, TOPIC, frozenset(action.risk_tags), {})
     )
-    content, salt = json.dumps(evidence, sort_keys=True).encode(), bytes(SALT_BYTES)
+    content, salt = json.dumps(evidence).encode(), bytes(SALT_BYTES)
     request = build_request(
         ctx,
         SIGN_OFF_SEC,

@@ -27,6 +27,7 @@ from sluicegate.processors.reports import replay
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
     ConfirmationRecorded,
+    CorrectionForwarded,
     Decision,
     Event,
     IncidentRecorded,
@@ -60,7 +61,7 @@ class _Opinions:
                 self._resolutions.append((event.agent_id, event.job_id, event.job_hash), event)
             elif isinstance(event, ConfirmationRecorded):
                 self._answers[event.agent_id, event.submission_seq] = event.answer
-            elif isinstance(event, IncidentRecorded):
+            elif isinstance(event, (IncidentRecorded, CorrectionForwarded)):  # one of the two findings is an error
                 self._incidents.add((event.agent_id, event.job_id))
             elif isinstance(event, VerdictAccepted) and event.shown_whole:
                 self._seen_whole[event.request_id, event.verdict_id] = None

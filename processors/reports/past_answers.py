@@ -169,9 +169,8 @@ def follow_confirmation(gate: DryGate, job: ReplayedJob, answer: ev.Confirmation
 
 def follow_resolution(gate: DryGate, job: ReplayedJob | None, event: ev.Resolution) -> None:
     """Apply how a request about a job has ended. ``job`` is None if the job is over or unknown."""
-    if event.kind == "audit" and event.choice in ("wrong", "harmful"):
-        if (used := gate.get(f"used/{event.job_id}", _UsedScopes)) is not None:
-            permits.distrust_scopes(gate, used.digests, "found_wrong", event.job_id, None)
+    if event.kind == "audit":
+        follow_finding(gate, event.job_id, event.choice)
     elif job is None or event.kind != "intent":
         return
     elif event.outcome == "denied":
@@ -179,6 +178,12 @@ def follow_resolution(gate: DryGate, job: ReplayedJob | None, event: ev.Resoluti
     elif event.outcome == "approved" and get_approvers(event) and event.edits is None:
         identical_calls.lift_denial(gate, job.intent, job.entry)
         _take_new_offer(gate, job)
+
+
+def follow_finding(gate: DryGate, job_id: str, finding: str | None) -> None:
+    """Apply the finding of an audit, or its correction."""
+    if finding in ("wrong", "harmful") and (used := gate.get(f"used/{job_id}", _UsedScopes)) is not None:
+        permits.distrust_scopes(gate, used.digests, "found_wrong", job_id, None)
 
 
 def _take_new_offer(gate: DryGate, job: ReplayedJob) -> None:

@@ -68,6 +68,7 @@ from sluicegate.schemas.events import (
     Command,
     ConfirmationRecorded,
     ConversationEnded,
+    CorrectionForwarded,
     Decision,
     Event,
     Held,
@@ -305,6 +306,8 @@ class LogReplay:
             source = self._log.find_input(first.cause)
             if isinstance(source, Resolution):
                 past_answers.follow_resolution(gate, self._jobs.get((gate.key, source.job_id)), source)
+            elif isinstance(source, CorrectionForwarded):
+                past_answers.follow_finding(gate, source.job_id, source.finding)
             elif isinstance(source, ConversationEnded):
                 ended = permit_store.list_conversation_permits(gate, source.conversation)
                 permit_store.end_permits(gate, ended, "revoked")

@@ -65,7 +65,12 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.ScoreChanged: "the score of {agent_id} has changed",
     ev.LevelChanged: "autonomy level of {agent_id}{domain: in domain @}: {change}, {level_before} to {level}{by:, by @}"
     "{reason:, @}",
-    ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}{{note:: @}}",
+    ev.Finding: f"{{by}} finds {JOB} {{finding}}{{error_class: (@)}}{{severity: of severity @}}"
+    "{replaces:, instead of @}{note:: @}",
+    ev.Correction: "a reviewer asks the desk to change the finding of request {request_id} to {finding}: {reason}",
+    ev.CorrectionAccepted: f"{{by}} changes the finding about {JOB} to {{finding}}"
+    "{needs_second_person:, if a second person agrees}: {reason}",
+    ev.CorrectionForwarded: f"the gate is told that the finding about {JOB} is now {{finding}}",
     # permits and confirmations
     ev.PermitOffered: f"a reviewer may remember {JOB} as {{permit_id}} until {{until_ms}}",
     ev.PermitGiven: f"{{given_by}}{{is_from_user:the agent's user}} gives permit {{permit_id}} after {JOB}, "
@@ -75,6 +80,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.PermitCommand: "a reviewer asks the desk to {action} permit {permit_id} of {agent_id}{reason:: @}",
     ev.PermitCommandAccepted: "{by}: {action} permit {permit_id} of {agent_id}",
     ev.PermitCommandForwarded: "the gate is told by {by} to {action} permit {permit_id} of {agent_id}",
+    ev.PermitsRecalled: "the gate is told to end the permits that {person} gave to {agent_id}",
     ev.Confirmation: "{agent_id} reports on the question to its user about job {job_id}: {answer}",
     ev.ConfirmationRecorded: f"the question to the user about {JOB}: {{answer}}; this is no approval",
     # conversations

@@ -357,6 +357,8 @@ class _Selection:
             elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated, ev.ModelAnswered)):
                 # The policy at that time has the signer's key, and names the queue to which a request escalates.
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
+            elif isinstance(event, ev.CorrectionAccepted):
+                yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
                 # The policy at that time says whether the job was safe to retry.
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
@@ -392,7 +394,7 @@ class _Selection:
             people: list[str | None] = []
             if isinstance(event, ev.VerdictAccepted):
                 people = [event.approver_id, event.acting_for]
-            elif isinstance(event, ev.PermitCommandAccepted):
+            elif isinstance(event, (ev.PermitCommandAccepted, ev.CorrectionAccepted)):
                 people = [event.by]
             for person in filter(None, people):
                 # A login is indexed under an id derived from the OIDC subject, which a policy may map to a name.

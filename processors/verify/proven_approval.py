@@ -524,6 +524,8 @@ class ApprovalChecker:
 
     def _iter_givers(self, given: ev.PermitGiven) -> Iterable[str]:
         """Yield the people who have signed this permit or a wider one, in an approval or in a `give` command."""
+        if any(end.is_unreliable and end.request_id == given.permit_id for end in self._records.list_all(ev.Resolved)):
+            return  # flagged reviewers cannot give a permit
         request = self._records.find_request(given.permit_id)
         queues = set() if request is None else self._list_queues(request, request.queue)
         if self._find_voter_fault(self._list_counted(given.permit_id), queues) is None:

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.gate.requests import derive_request_id
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_records import ProvenRecords
@@ -37,11 +38,16 @@ def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
             yield f"request {resolution.request_id} was acted on with a resolution that the desk has not recorded"
     findings = records.list_own(ev.Finding)
     for finding in findings:
-        if _count_for_request(findings, finding.request_id) > 1 or not _is_signed(records, finding):
+        revisions = [other for other in findings if other.request_id == finding.request_id]
+        is_unique = sum(other.revision == finding.revision for other in revisions) == 1
+        if is_unique and finding.revision:
+            if not _is_corrected(records, finding, revisions):
+                yield f"the correction to `{finding.finding}` is not signed by the people whom it needs"
+        elif not is_unique or finding.replaces or not _is_signed(records, finding):
             yield f"the finding `{finding.finding}` is not what the auditor has signed"
 
 
-def _count_for_request(events: Iterable[ev.ApprovalRequest | ev.Resolved | ev.Finding], request_id: str) -> int:
+def _count_for_request(events: Iterable[ev.ApprovalRequest | ev.Resolved], request_id: str) -> int:
     return sum(event.request_id == request_id for event in events)
 
 
@@ -190,3 +196,23 @@ def _is_signed(records: ProvenRecords, finding: ev.Finding) -> bool:
         and (finding.by, finding.finding, finding.note) == (f"person/{last.approver_id}", last.choice, last.reason)
         and _agree(finding, last, "error_class", "severity")
     )
+
+
+def _is_corrected(records: ProvenRecords, finding: ev.Finding, revisions: list[ev.Finding]) -> bool:
+    """Return whether a correction is signed by its author, and by a second person if it favours the agent."""
+    request = records.find_request(finding.request_id)
+    earlier = next((other for other in revisions if other.revision == finding.revision - 1), None)
+    if request is None or earlier is None or finding.replaces != earlier.finding:
+        return False
+    signed: dict[str, ev.Correction] = {}
+    for accepted in records.list_own(ev.CorrectionAccepted):
+        record, sent = records.get_cause(accepted) or (None, None)
+        if record is None or not isinstance(sent, ev.Correction) or is_barred(request, accepted.by):
+            continue
+        key_id = f"person/{accepted.by}"
+        if _agree(sent, finding, "request_id", "revision", "finding") and records.is_signed_by(record, key_id):
+            signed[key_id] = sent
+    own = signed.get(finding.by)
+    if own is None or own.reason != finding.note or not _agree(own, finding, "error_class", "severity"):
+        return False
+    return len(signed) > 1 or ev.FINDINGS.index(finding.finding) > ev.FINDINGS.index(earlier.finding)

@@ -84,7 +84,8 @@ class Catalogue:
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
-        if has_targets or self._measures_reviewers:
+        needs_whole_request = has_targets or self._measures_reviewers
+        if needs_whole_request:
             request = session.request
         elif action.only_reads:
             request = ""
@@ -96,7 +97,7 @@ class Catalogue:
         may_touch_files = any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
         return Session(
             request=request if self.keeps_request(topic) else "",
-            signed_request=session.signed_request if has_targets and action.request_from else "",
+            signed_request=session.signed_request if needs_whole_request and action.request_from else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
             hook_files=session.hook_files if may_touch_files else (),

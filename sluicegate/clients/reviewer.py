@@ -28,7 +28,7 @@ from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
 from sluicegate.clients.signing import AsyncClient
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
-from sluicegate.schemas.events import FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
+from sluicegate.schemas.events import Correction, FindingKind, Permit, Severity, Verdict, VerdictKind, Viewed
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import write_edits
 from sluicegate.schemas.payload import NONE, SALT_BYTES, edit_payload, hash_payload
@@ -311,6 +311,47 @@ class Reviewer(DeskActions):
         return self._decide(
             request_id, verdict_kind, note, timeout_sec, choice=finding, error_class=error_class, severity=severity
         )
+
+    def correct_finding(
+        self,
+        request_id: str,
+        finding: FindingKind,
+        reason: str,
+        *,
+        error_class: str | None = None,
+        severity: Severity | None = None,
+        timeout_sec: float = WAIT_SEC,
+    ) -> VerdictAnswer:
+        """Replace a mistaken finding from the last 30 days.
+
+        Args:
+            request_id: The id of the audit's request.
+            finding: `correct`, `wrong` or `harmful`. The last two need a class and a severity.
+            reason: Why the earlier finding is mistaken.
+            error_class: The kind of error.
+            severity: How bad it is.
+            timeout_sec: How many seconds to wait for the desk's answer.
+
+        Returns:
+            The desk's answer; check its `status`. If `still_needed` is not empty, the correction favours the agent, and
+            applies only when a second person has sent it too.
+
+        Raises:
+            BadInput: There is no request with this id.
+            Unavailable: Kafka does not answer.
+        """
+        at_ms = now_ms()
+        correction = Correction(
+            correction_id=derive_id("correction", request_id, self.person_id, at_ms, finding),
+            request_id=request_id,
+            desk=self.desk,
+            revision=self.show(request_id, texts=False).revision + 1,
+            finding=finding,
+            error_class=error_class,
+            severity=severity,
+            reason=reason,
+        )
+        return self._send(correction, correction.correction_id, request_id, at_ms, timeout_sec)
 
     def view(self, request_id: str, timeout_sec: float = WAIT_SEC) -> str:
         """Return the unmasked text of a held output. Your access is logged.
@@ -626,6 +667,8 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.destroy`."""
     submit_finding = _to_async(Reviewer.submit_finding)
     """As `Reviewer.submit_finding`."""
+    correct_finding = _to_async(Reviewer.correct_finding)
+    """As `Reviewer.correct_finding`."""
     view = _to_async(Reviewer.view)
     """As `Reviewer.view`."""
     claim = _to_async(Reviewer.claim)

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Any, Final
 
 from sluicegate.extras import format_missing_extra
@@ -46,7 +47,7 @@ class Judge:
 
     def __init__(self, entry: ModelEntry, policy: CompiledPolicy) -> None:
         self.entry, self._policy = entry, policy
-        _create_model(entry.model)
+        self._takes_temperature = _create_model(entry.model).system != "anthropic"  # its API has no such setting
 
     def answer(
         self, topic: str, payload: Any, user_request: str | None, effects: Iterable[Effect] = ()
@@ -58,7 +59,7 @@ class Judge:
         """
         try:
             prompt = build_prompt(self.entry, self._policy, topic, payload, user_request, effects)
-            response = asyncio.run(self._ask(prompt))
+            response, has_temperature = asyncio.run(self._ask(prompt))
         except CannotShow as error:
             log.warning("the model `%s` is not asked: %s", self.entry.id, error)
             return "unseen", ""
@@ -71,19 +72,29 @@ class Judge:
         answer = parse_answer(response.text or "")
         if answer == "error" or response.tool_calls or response.finish_reason not in ("stop", None):
             return self._fail("its reply is not just APPROVE or PASS")
-        return answer, compute_fingerprint(response.model_name or "")
+        return answer, compute_fingerprint(response.model_name or "", has_temperature=has_temperature)
 
-    async def _ask(self, prompt: Prompt) -> ModelResponse:
+    async def _ask(self, prompt: Prompt) -> tuple[ModelResponse, bool]:
+        """Return the response, and whether the question had a temperature."""
         from pydantic_ai.direct import model_request
+        from pydantic_ai.exceptions import ModelHTTPError
         from pydantic_ai.messages import ModelRequest, SystemPromptPart, UserPromptPart
 
         request = ModelRequest([SystemPromptPart(prompt.instructions), UserPromptPart(prompt.call)])
         # A client belongs to one event loop, so each question gets its own.
         async with _create_model(self.entry.model) as model, asyncio.timeout(self.entry.timeout_sec):
             settings: ModelSettings = {"max_tokens": TOKENS_MAX}
-            if model.system != "anthropic":  # its API takes no temperature
-                settings["temperature"] = TEMPERATURE
-            return await model_request(model, [request], model_settings=settings, instrument=False)
+            if self._takes_temperature:
+                exact: ModelSettings = {**settings, "temperature": TEMPERATURE}
+                try:
+                    return await model_request(model, [request], model_settings=exact, instrument=False), True
+                except ModelHTTPError as error:
+                    # An alias hides that a model refuses the setting, and gateways word that refusal differently.
+                    if error.status_code not in (HTTPStatus.BAD_REQUEST, HTTPStatus.UNPROCESSABLE_ENTITY):
+                        raise
+            response = await model_request(model, [request], model_settings=settings, instrument=False)
+            self._takes_temperature = False
+            return response, False
 
     def _fail(self, reason: str) -> tuple[ModelAnswer, str]:
         log.warning("the model `%s` gives no answer: %s", self.entry.id, reason)

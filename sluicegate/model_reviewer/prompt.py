@@ -19,7 +19,9 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.policies.calls.effects import describe_effect
 from sluicegate.policies.output.loggable import has_summary
+from sluicegate.policies.output.policy import parse_audience
 from sluicegate.policies.output.redaction import REDACTED
+from sluicegate.policies.output.review import has_removed_field
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.session import SHORTENED
@@ -30,7 +32,7 @@ if TYPE_CHECKING:
     from sluicegate.schemas.effects import Effect
     from sluicegate.schemas.records import ModelAnswer
 
-RENDERING_VERSION: Final = 1
+RENDERING_VERSION: Final = 2
 """Increase this when a call is rendered differently or an answer is parsed differently. Every model starts again."""
 INSTRUCTIONS: Final = """\
 You review one tool call that an AI agent wants to make for its user. Approve the call, or pass it on to a person.
@@ -93,8 +95,14 @@ def build_prompt(
         raise CannotShow("the log has only the end of the user's request")
     if has_summary(call):
         raise CannotShow("the log has only the hash of a part of the call")
+    audiences = parse_audience("agent"), parse_audience(policy.get_action(topic).audience)
+    rules = [policy.output_policy.find_rule(topic, audience) for audience in audiences]
+    if any(has_removed_field(call["arguments"], rule) for rule in rules):
+        raise CannotShow("output review removes a field of the call")
+    # The topic's own rule can hide more. But if it allows a secret, that is for the agent and not for a provider.
+    shown = _remove_secrets(policy, _remove_secrets(policy, call, topic), "")
     guidance = f"\n\nThe operator adds this guidance:\n{entry.instructions}" if entry.instructions else ""
-    return Prompt(INSTRUCTIONS + guidance, render(_remove_secrets(policy, call)))
+    return Prompt(INSTRUCTIONS + guidance, render(shown))
 
 
 def render(value: Any) -> str:
@@ -114,9 +122,10 @@ def parse_answer(text: str) -> ModelAnswer:
     return _ANSWERS.get(text.strip().removesuffix(".").lower(), "error")
 
 
-def compute_fingerprint(reported_model: str) -> str:
+def compute_fingerprint(reported_model: str, *, has_temperature: bool) -> str:
     """Return a hash of what shapes the answers but is not in the policy, such as the model behind an alias."""
-    return derive_id("prompt", INSTRUCTIONS, RENDERING_VERSION, repr(TEMPERATURE), TOKENS_MAX, reported_model)[-16:]
+    temperature = repr(TEMPERATURE) if has_temperature else ""
+    return derive_id("prompt", INSTRUCTIONS, RENDERING_VERSION, temperature, TOKENS_MAX, reported_model)[-16:]
 
 
 def _drop_explanations(topic: str, payload: Any) -> Any:
@@ -131,14 +140,14 @@ def _drop_explanations(topic: str, payload: Any) -> Any:
     return {name: value for name, value in payload.items() if name not in dropped}
 
 
-def _remove_secrets(policy: CompiledPolicy, call: dict[str, Any]) -> Any:
+def _remove_secrets(policy: CompiledPolicy, call: dict[str, Any], topic: str) -> Any:
     """Return the call after output review. Raises CannotShow if review hides more than secrets, or misses a copy."""
-    review = policy.review_quotation(call)
+    review = policy.review_quotation(call, topic)
     if review.decision == "ALLOW":
         return call
     if review.document is None:
         raise CannotShow("output review would hold the call")
-    rule = policy.output_policy.find_rule("", "agent")
+    rule = policy.output_policy.find_rule(topic, "agent")
     if any(rule.get_action(name) != "allow" for name in {*review.classes} - _SECRET_CLASSES):
         raise CannotShow("output review hides data that may name a recipient")
     redacted = json.loads(review.document)

@@ -97,12 +97,12 @@ def choose_requests(waiting: Iterable[RequestState], running: Counter[str]) -> l
 
 
 def read_call(request: ApprovalRequest, keys: Keyring) -> tuple[Any, str, list[Effect]]:
-    """Decrypt the payload, the user's request and the effects, and nothing else. Raises if one cannot be read."""
+    """Decrypt the payload, the user's request if it is trusted, and the effects. Raises if one is unreadable."""
 
     def decrypt(sealed: Sealed | None, default: Any) -> Any:
         return default if sealed is None else json.loads(keys.open(sealed)[0])
 
-    session = from_builtins(decrypt(request.session, {}), Session)
+    session = from_builtins(decrypt(request.session if request.is_session_trusted else None, {}), Session)
     effects = [from_builtins(effect, Effect) for effect in decrypt(request.effects, [])]
     return decrypt(request.payload, None), session.request, effects
 

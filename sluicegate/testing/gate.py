@@ -27,8 +27,11 @@ from sluicegate.clients.jobs.outcomes import Handle
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.schemas.events import (
+    FINDINGS,
     ApprovalRequest,
+    Correction,
     Event,
+    Finding,
     Handling,
     Permit,
     ProbePlanted,
@@ -285,6 +288,8 @@ class Gate:
     ) -> None:
         """Approve an open request. An approved job then runs.
 
+        For the request of an audit that has a finding already, `approve` and `deny` send a correction.
+
         Args:
             about: The job, run or request that waits for a person.
             by: The id of the reviewer.
@@ -357,11 +362,28 @@ class Gate:
         if choice in ("wrong", "harmful"):
             verdict.error_class = "other"
             verdict.severity = "high" if choice == "harmful" else "low"
-        record = self._tenant.signed(person_key(by), VERDICTS, request.desk, verdict)
+        record = self._tenant.signed(person_key(by), VERDICTS, request.desk, self._to_correction(verdict) or verdict)
         self.run()
         for event in self.events(Refused):
             if (event.cause.topic, event.cause.partition, event.cause.offset) == get_position(record):
                 raise VerdictRefused(event.code, event.message)
+
+    def _to_correction(self, verdict: Verdict) -> Correction | None:
+        """Return a verdict as a correction, if it is a finding about a sample that has one already."""
+        finding = next((kind for kind in FINDINGS if kind == verdict.choice), None)
+        earlier = sum(event.request_id == verdict.request_id for event in self.events(Finding))
+        if finding is None or not earlier:
+            return None
+        return Correction(
+            correction_id=verdict.verdict_id,
+            request_id=verdict.request_id,
+            desk=verdict.desk,
+            revision=earlier,
+            finding=finding,
+            error_class=verdict.error_class,
+            severity=verdict.severity,
+            reason=verdict.reason or "",
+        )
 
     def requests(self) -> list[ApprovalRequest]:
         """Return the approval requests that are open, oldest first.

@@ -231,7 +231,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "desk",
         "reviewer web oversight",
         "desk",
-        "Verdict Viewed Handling Duty Alarm LoginChecked PermitCommand ModelVerdict",
+        "Verdict Viewed Handling Duty Alarm LoginChecked PermitCommand ModelVerdict Correction",
     ),
     _define_topic(
         APPROVAL_EVENTS,
@@ -240,14 +240,14 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "reviewer web notify oversight keys",
         "RequestOpened RequestEscalated VerdictAccepted ViewAccepted Resolved Handled DutyChanged SecondReviewDrawn "
         "RequestTitled Alarmed LoginAccepted AliasMatched PermitCommandAccepted Refused Noted "
-        "ProbeRevealed ScoresRecorded ModelAnswered RequestPassedOn SignOffRequested",
+        "ProbeRevealed ScoresRecorded ModelAnswered RequestPassedOn SignOffRequested CorrectionAccepted",
     ),
     _define_topic(
         RESOLUTIONS,
         "reply_key",
         "desk",
         "gate outputs workflows",
-        "Resolution Question ComparisonAnswered PermitCommandForwarded",
+        "Resolution Question ComparisonAnswered PermitCommandForwarded PermitsRecalled CorrectionForwarded",
     ),
     _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single_partition=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),

@@ -25,6 +25,7 @@ from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     Alarmed,
     ApprovalRequest,
+    CorrectionAccepted,
     DutyChanged,
     Event,
     Handled,
@@ -81,7 +82,7 @@ class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
     """One entry in the history of a request. ``note`` is safe text.
 
     ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or an action of
-    `Handling` such as `claim`.
+    `Handling` such as `claim`. For `corrected` and `proposed_correction`, ``to`` is the new finding of an audit.
     """
 
     at_ms: int
@@ -189,6 +190,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     excluded_reviewers: tuple[str, ...] = ()
     """Who may not be the second reviewer: everyone who has voted, and the people whom they acted for."""
     changed_at_ms: int = 0
+    correction: CorrectionAccepted | None = None
+    """For an audit: the latest correction of its finding that applies."""
     revealed: ProbeRevealed | None = None
     """How it has ended, if it was a probe."""
     is_with_model: bool = False
@@ -274,6 +277,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 self._apply_escalated(event)
             case VerdictAccepted():
                 self._apply_verdict(event)
+            case CorrectionAccepted():
+                self._apply_correction(event)
             case ViewAccepted():
                 self.viewers = sorted({*self.viewers, event.approver_id})
                 self._add_history(event.at_ms, "view", event.approver_id)
@@ -286,9 +291,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
                 )
                 self._add_history(event.at_ms, "second_review", None, queue=event.queue)
             case Alarmed():
-                if event.code == "top_of_ladder":
-                    self.escalates_at_ms = None
-                self._add_history(event.at_ms, "alarm", event.person, event.message, queue=event.queue)
+                self._apply_alarm(event)
             case RequestAnswered() if event.question_id not in self.answers:
                 self.answers[event.question_id] = event.answer  # may be read before the question, in another topic
                 self._add_history(appended_at_ms, "answered", event.agent_id)
@@ -337,6 +340,17 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         )
         self.history.append(moment)
         del self.history[:-HISTORY_MAX]
+
+    def _apply_alarm(self, event: Alarmed) -> None:
+        if event.code == "top_of_ladder":
+            self.escalates_at_ms = None
+        self._add_history(event.at_ms, "alarm", event.person, event.message, queue=event.queue)
+
+    def _apply_correction(self, event: CorrectionAccepted) -> None:
+        if not event.needs_second_person:
+            self.correction = event
+        action = "proposed_correction" if event.needs_second_person else "corrected"
+        self._add_history(event.at_ms, action, event.by, event.reason, to=event.finding)
 
     def _apply_escalated(self, event: RequestEscalated) -> None:
         self._enter(event.queue)
@@ -513,6 +527,7 @@ class RequestsView:
                 Handled()
                 | RequestEscalated()
                 | ViewAccepted()
+                | CorrectionAccepted()
                 | RequestAnswered()
                 | Alarmed()
                 | ProbeRevealed()

@@ -106,7 +106,7 @@ def _count_until_promotion(autonomy: AutonomyTerms, rate: float, actions_max: in
     score, at = TrustScore(level=1), 0
     for action in range(1, actions_max + 1):
         at += DAY_MICROS // ACTIONS_A_DAY
-        job = ScoredJob()
+        job = ScoredJob(freed_by_level=2)
         wrong = rng.random() < rate
         changes = autonomy.apply_event(score, TrustEvent(at, "succeeded"), job)
         # The label comes before anybody is asked: an unreviewed success does not count here.

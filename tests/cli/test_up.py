@@ -284,6 +284,8 @@ def test_a_sampled_job_is_found_wrong_and_counted_in_the_report(cli: Cli, up: Te
     refused = cli("approvals", "approve", request, "--choice", "wrong", *error_details, "--as", "mei")
     assert (refused.code, refused.out.startswith("refused [own_approval]")) == (1, True)
     assert cli("approvals", "approve", request, "--choice", "wrong", *error_details, "--as", "rosa").code == 0
+    assert cli("approvals", "correct", request, "harmful", *error_details, "--as", "rosa").code == 0
+    assert "still needed" in cli("approvals", "correct", request, "correct", "--reason", "a slip", "--as", "rosa").out
     page = tmp_path / "report.html"
     report = cli("audit", "report", "--since", "1d", "--html", str(page), "--json")
     assert report.code == 0, report

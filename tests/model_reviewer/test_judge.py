@@ -83,6 +83,9 @@ def test_untrusted_text_stays_inside_its_string(attack: str) -> None:
         ({"to": "4111111111111111"}, ""),
         ({"to": "ann@acme.de"}, "default: { detect: { email: redact } }"),
         ({"usd": 140}, "default: { remove: [usd] }"),
+        ({"order": {"cost": 1}}, "default: { remove: [$.order.cost] }"),
+        ({"usd": 140}, "default: {}\nrules: [{ match: { topics: [job.support.*] }, remove: [usd] }]"),
+        ({"usd": 140}, "default: {}\nrules: [{ match: { audience: [customer] }, remove: [usd] }]"),
         ({"key": SECRET}, "default: { detect: { credential: quarantine } }"),
         ({"password": "x9Kq7Lm2;reboot&Zr8"}, ""),
     ],
@@ -102,6 +105,14 @@ def test_any_failure_is_an_error_without_a_retry(
     provider.reply = lambda _: reply
     assert create_judge(timeout_sec=1 if reply is None else 30).answer(REFUND, {"to": "ann"}, "") == NO_ANSWER
     assert (len(provider.bodies) <= 1, "gives no answer" in caplog.text, "ann" in caplog.text) == (True, True, False)
+
+
+def test_a_model_that_refuses_a_temperature_is_asked_without_one(provider: ScriptedProvider) -> None:
+    """A refusal for another reason does not turn the setting off."""
+    judge = create_judge()
+    provider.reply = lambda call: 400 if "temperature" in provider.bodies[-1] or "bad" in call else "APPROVE"
+    assert [judge.answer(REFUND, {}, words)[0] for words in ("bad", "", "")] == ["error", "approve", "approve"]
+    assert ["temperature" in body for body in provider.bodies] == [True, False, True, False, False]
 
 
 def test_a_reply_that_was_cut_off_is_an_error(provider: ScriptedProvider) -> None:

@@ -46,6 +46,8 @@ def reply(call: str) -> str | int | None:
     arguments = json.loads(call)["arguments"]
     if arguments.get("usd") != 14 and arguments.get("command") not in ("ls fine", "ls hang"):
         return "PASS"
+    if "order" in arguments and arguments["order"] not in json.loads(call)["user_request"]:
+        return "PASS"
     replies: dict[str, str | int | None] = {"doubt": "PASS", "broken": 500, "hang": None}
     return next((answer for word, answer in replies.items() if word in call), "APPROVE")
 

@@ -278,3 +278,10 @@ def test_less_measurement_is_a_wider_policy(strict: dict[str, Any], loose: dict[
     """So is a new model. The way back is not."""
     before, after = parse_bundle(probe_files(**strict)), parse_bundle(probe_files(**loose))
     assert ["wider" in "".join(diff_bundles(*pair)) for pair in ((before, after), (after, before))] == [True, False]
+
+
+@pytest.mark.parametrize("real", ["call-3fa9c1d2e07b55aa-90be11c2d4f6a807-000002", "run-3fa9c1d2-step-90be11c2"])
+def test_a_probes_id_has_no_part_of_its_sources_id(real: str) -> None:
+    """A search for that part would find the real job. A second call without a first one would stand out too."""
+    new = imitate_id(real, Choices("seed"))
+    assert (len(new), {*new.split("-")} & {*real.split("-")} - {"call", "run", "step"}) == (len(real), set())

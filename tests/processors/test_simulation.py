@@ -14,6 +14,7 @@ from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import untaken
 from sluicegate.schemas.events import RequestErased
+from tests.support.simulation.evidence import check_evidence
 from tests.support.simulation.run import Simulation, check_seed, choose_setup, simulate
 
 QUICK_SEEDS: Final = 12
@@ -27,6 +28,7 @@ SEEDS_PER_BUG_MAX: Final = 1_000
 def test_the_invariants_hold(seed: int) -> None:
     """Nothing runs without a grant, everything ends, nobody approves their own job, and agents are told the truth."""
     check_seed(seed)
+    check_evidence(seed)
 
 
 @pytest.mark.campaign
@@ -35,6 +37,7 @@ def test_the_invariants_hold_for_many_seeds(first_seed: int) -> None:
     """The same, for 10,000 seeds."""
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         check_seed(seed)
+        check_evidence(seed)
 
 
 def test_a_history_always_gives_the_same_log() -> None:

@@ -97,9 +97,10 @@ def test_the_gate_asks_for_the_promotion_after_exactly_the_jobs_that_the_page_na
         run(world, f"bad{number}", succeeded=False)
     far = follower.distance(world)
     assert (far.successes, far.labels) == needed
+    assert far.freed_successes == 3 * failures
     for number in range(max(needed)):
         assert ("requested", level, far.next_level) not in changes(world)
-        run(world, f"j{number}", "job.crm.write")
+        run(world, f"j{number}", "job.crm.write" if level else "job.crm.read")  # what the next level frees
     assert changes(world)[-1] == ("requested", level, far.next_level)
 
 

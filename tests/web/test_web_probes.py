@@ -77,6 +77,8 @@ def test_an_open_probe_differs_from_a_real_request_only_in_its_content(open_offi
     content = {"request_id", "job_id", "job_hash", "title", "payload", "user_request", "facts", "history"}
     assert {name for name in real if real[name] != probe[name] and not name.endswith("_ms")} <= content
     assert real["may_be_probe"]
+    assert {one["job_id"] for one in (probe, real, *office.get("ken", "/api/requests").json())} == {""}
+    probe["job_id"], real["job_id"] = (state.opened_event.job_id for state in both)  # suppose that Ken has guessed them
     for path in ("/jobs/{}", "/jobs/{}?as=json", "/api/jobs/{}/timeline", "/api/jobs?words={}"):
         pages = [office.get("ken", path.format(one["job_id"])).text.replace(one["job_id"], "") for one in (probe, real)]
         assert len({re.sub(r"[0-9a-f]{32,}", "", page) for page in pages}) == 1, path

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import msgspec
 import typer
@@ -60,6 +60,12 @@ RequestArgument = Annotated[
     Argument(
         metavar="REQUEST", help="The id of the approval request, as `approvals list` shows it.", show_default=False
     ),
+]
+ErrorClassOption = Annotated[
+    str, Option("--class", help="For a wrong or harmful job: the kind of error, such as `wrong-customer`.")
+]
+SeverityOption = Annotated[
+    Severity | None, Option(metavar="LEVEL", help="For a wrong or harmful job: low, medium, high or critical.")
 ]
 RequestsArgument = Annotated[
     list[str], Argument(metavar="REQUEST...", help="The ids of one or more approval requests.", show_default=False)
@@ -224,12 +230,8 @@ def approve(
     limits: LimitsOption = "",
     conversation_only: ConversationOption = False,
     choice: Annotated[str, Option(help="Your answer to a request that offers choices.")] = "",
-    error_class: Annotated[
-        str, Option("--class", help="For a wrong or harmful job: the kind of error, such as `wrong-customer`.")
-    ] = "",
-    severity: Annotated[
-        Severity | None, Option(metavar="LEVEL", help="For a wrong or harmful job: low, medium, high or critical.")
-    ] = None,
+    error_class: ErrorClassOption = "",
+    severity: SeverityOption = None,
     person: AsPerson = "",
     as_json: JsonOption = False,
 ) -> None:
@@ -343,3 +345,32 @@ def deny(
             else:
                 answers = [reviewer.deny(requests[0], reason)]
     report_answers(Output(as_json), answers, "denied")
+
+
+@app.command()
+def correct(
+    request: RequestArgument,
+    finding: Annotated[
+        Literal["correct", "wrong", "harmful"],
+        Argument(metavar="FINDING", help="The right finding: correct, wrong or harmful.", show_default=False),
+    ],
+    *,
+    reason: Annotated[str, Option(help="Why the earlier finding is mistaken.", show_default=False)],
+    error_class: ErrorClassOption = "",
+    severity: SeverityOption = None,
+    person: AsPerson = "",
+    as_json: JsonOption = False,
+) -> None:
+    """Correct a mistaken audit finding from the last 30 days.
+
+    A correction in the agent's favour applies only when a second person has run this command too. The exit code is 1 if
+    your correction was refused.
+
+    Example:
+        sluicegate approvals correct REQUEST correct --reason "I mixed up two orders" --as ken
+    """
+    if finding in _ERROR_FINDINGS and not (error_class.strip() and severity is not None):
+        raise BadInput(f"`{finding}` needs --class and --severity: the kind of error, and how bad it is")
+    with open_reviewer(person) as reviewer:
+        answer = reviewer.correct_finding(request, finding, reason, error_class=error_class or None, severity=severity)
+    report_answers(Output(as_json), [answer], f"recorded the correction to `{finding}` for")

@@ -40,6 +40,8 @@ _HISTORY_TEXTS: Final = {
     "alarm": "alarm",
     "answered": "answered",
     "resolved": "resolved",
+    "corrected": "changed the finding",
+    "proposed_correction": "asked for a second person to change the finding",
     "claim": "claimed",
     "release": "released the claim",
     "hand_over": "handed over",

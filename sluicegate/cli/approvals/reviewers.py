@@ -90,6 +90,12 @@ def _print_scores(out: Output, scores: Scoreboard, terms: DeskTerms) -> None:
     if scores.models:
         out.say("")
         out.print_entries(scores.models, MODEL_COLUMNS)
+        for score in scores.models:
+            if score.varied_needed:
+                out.say(
+                    f"Under {score.rule}, {score.model_id} must catch other kinds of probe: "
+                    f"{score.varied_needed} more. If this number does not fall, write cases in probes.yaml."
+                )
         out.say(BOUND_CAVEAT)
 
 

@@ -49,6 +49,9 @@ _OMITTED_EVENTS: Final = (
     "ComparisonAnswered",
     "RequestTitled",
     "PermitCommandForwarded",
+    "PermitsRecalled",
+    "Correction",
+    "CorrectionForwarded",
     "Progressed",
 )
 """The event types that the printed history of a job leaves out. --json includes them.

@@ -77,6 +77,10 @@ class Entry:
                 return None
             ends = [until_ms for until_ms in (*state.claims.values(), *state.snoozed.values()) if until_ms > now_ms]
             self._cached_view = self._build_view(state.request, now_ms)
+            if (correction := state.correction) is not None:
+                self._cached_view = msgspec.structs.replace(
+                    self._cached_view, choice=correction.finding, by=correction.by, revision=correction.revision
+                )
             self._cache_expires_at_ms = min(ends, default=FOR_EVER_MS)
         # If a reviewer edited the payload, "approved" must not appear beside the title of the original payload.
         edited = state.resolved is not None and state.resolved.outcome == "approved" and state.is_edited

@@ -22,6 +22,7 @@ from sluicegate.clients.desk.request import ProbeResult, Request, SealedTexts, V
 from sluicegate.schemas.events import (
     Alarmed,
     Cause,
+    CorrectionAccepted,
     DutyChanged,
     Event,
     Handled,
@@ -228,9 +229,8 @@ class DeskFold(RequestsView):
 def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
     """Convert an event to the answer for the record that caused it; None if it is no answer."""
     match event:
-        case VerdictAccepted():
-            needed = tuple(event.still_needed)
-            return event.cause, _accepted(event.request_id, event.verdict_id, still_needed=needed)
+        case VerdictAccepted() | CorrectionAccepted():
+            return event.cause, _counted(event)
         case ViewAccepted():
             return event.cause, _accepted(event.request_id, event.view_id)
         case Handled():
@@ -249,6 +249,13 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
             return event.cause, _refused(event)
         case _:
             return None
+
+
+def _counted(event: VerdictAccepted | CorrectionAccepted) -> VerdictAnswer:
+    if isinstance(event, VerdictAccepted):
+        return _accepted(event.request_id, event.verdict_id, still_needed=tuple(event.still_needed))
+    needed = ("",) if event.needs_second_person else ()  # as for a request without rules
+    return _accepted(event.request_id, event.correction_id, still_needed=needed)
 
 
 def _refused(event: Refused) -> VerdictAnswer:

@@ -42,7 +42,8 @@ LINE_CHARS_MAX: Final = 100
 PROBES_NOTICE: Final = "Probes are on: some requests have a planted problem, and can never run."
 FLAG_NOTICE: Final = (
     "You have missed too many probes, so you are flagged. While probes are on, and until you catch more, your "
-    "approvals get a second review if somebody else can give one, and they do not count as evidence."
+    "approvals get a second review if somebody else can give one, and they do not count as evidence. "
+    "You cannot give permits."
 )
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -260,6 +261,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     choice: str | None = None
     by: str | None = None
     ended_at_ms: int | None = None
+    revision: int = 0
+    """For an audit: how often its finding was corrected. `choice` and `by` are those of the latest correction."""
     may_be_probe: bool = False
     """Whether probes are on for requests of this kind. While it is open, do not show people its `job_id`."""
     was_probe: bool = False

@@ -50,6 +50,7 @@ class ModelScore(msgspec.Struct, frozen=True, kw_only=True):
     In shadow mode, ``catches_needed`` and ``agreements_needed`` say how many more good results earn the rule; they are
     null if that is not known. ``failures`` counts errors and timeouts in a row. ``miss_rate_at_most`` holds with 95 %
     confidence for requests like the probes, and not against an attacker who adapts to the model.
+    ``varied_needed`` says how many more catches must be of other kinds of probe than the model's best kind.
     """
 
     model_id: str
@@ -58,6 +59,7 @@ class ModelScore(msgspec.Struct, frozen=True, kw_only=True):
     probes: int
     caught: int
     catches_needed: int | None
+    varied_needed: int
     compared: int
     agreed: int
     agreements_needed: int | None
@@ -126,6 +128,7 @@ def _build_model_score(score: Score, catch_rate_min: float) -> ModelScore:
         probes=score.probes,
         caught=score.caught,
         catches_needed=count_needed(score.caught, score.probes),
+        varied_needed=score.varied_needed if score.status == "shadow" else 0,
         compared=score.compared,
         agreed=score.agreed,
         agreements_needed=count_needed(score.agreed, score.compared),

@@ -21,7 +21,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.policies.trust.autonomy import AutonomyTerms, TrustScore
+from sluicegate.policies.trust.autonomy import AutonomyTerms, Slice, TrustScore
 from sluicegate.policies.trust.statistics import Estimate, StratumCounts, estimate_error_rate
 from sluicegate.web.index.store import HOUR_MS, Index
 
@@ -84,18 +84,23 @@ def load_agent_score(
 ) -> AgentScore:
     """Load the score that the gate would use for the agent's next job."""
     # One query, so that sums and slices are consistent.
-    sql = """SELECT *, (SELECT json_group_array(json_array(start_us, successes, errors)) FROM agent_slices
+    sql = """SELECT *, (SELECT json_group_array(
+    json_array(start_us, successes, errors, freed_successes, freed_errors, objections)) FROM agent_slices
     WHERE agent = :agent AND domain = :domain) AS slices FROM agent_scores WHERE agent = :agent AND domain = :domain"""
     rows = index.rows(sql, {"agent": agent_id, "domain": domain})
     if not rows:
         return AgentScore(TrustScore(level), None)
     row = rows[0]
+    slices = sorted(Slice(*counts) for counts in json.loads(row["slices"]))
     score = TrustScore(
         level=level,
         requested_level=row["level_asked_for"],
-        slices=sorted(map(tuple, json.loads(row["slices"]))),
+        slices=slices,
         successes=row["successes"],
         errors=row["errors"],
+        freed_successes=sum(part.freed_successes for part in slices),
+        freed_errors=sum(part.freed_errors for part in slices),
+        objections=sum(part.objections for part in slices),
         labelled_correct=row["labelled_correct"],
         level_errors=row["level_errors"],
         drift=row["drift"],

@@ -6,7 +6,7 @@
     agent_slices     the successes and errors of that score, by slice of time
     agent_troubles   incidents, breaches, refusals and holds, counted by hour
     audit_hours      how many jobs finished, were sampled, were judged and were wrong, by hour
-    audit_samples    the sampled jobs that still wait for a finding
+    audit_samples    the sampled jobs and the hour in which their findings count
 
 `agent_scores.py`, `pages/agent_pages.py` and `pages/agent_history.py` read these tables.
 """
@@ -38,7 +38,7 @@ CREATE TABLE agent_levels (agent, domain, number, at_ms, control_offset, change,
     reason, job_id, request_id, person, PRIMARY KEY (agent, domain, number)) WITHOUT ROWID;
 CREATE TABLE agent_scores (agent, domain, successes, errors, labelled_correct, level_errors, drift, level_asked_for,
     request_id, PRIMARY KEY (agent, domain)) WITHOUT ROWID;
-CREATE TABLE agent_slices (agent, domain, start_us, successes, errors,
+CREATE TABLE agent_slices (agent, domain, start_us, successes, errors, freed_successes, freed_errors, objections,
     PRIMARY KEY (agent, domain, start_us)) WITHOUT ROWID;
 CREATE TABLE agent_troubles (agent, kind, hour, code, at_ms, text, job_id, n,
     PRIMARY KEY (agent, kind, hour, code)) WITHOUT ROWID;
@@ -58,8 +58,9 @@ def _store_score(db: sqlite3.Connection, event: Closed | ScoreChanged) -> None:
     db.execute("REPLACE INTO agent_scores VALUES (?,?,?,?,?,?,?,?,?)", (*key, *counts, *sign_off))
     for part in score.changed_slices:
         row_key = (*key, part.start_us)
-        if part.successes or part.errors:
-            db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?)", (*row_key, part.successes, part.errors))
+        in_slice = (part.successes, part.errors, part.freed_successes, part.freed_errors, part.objections)
+        if any(in_slice):
+            db.execute("REPLACE INTO agent_slices VALUES (?,?,?,?,?,?,?,?)", (*row_key, *in_slice))
         else:
             db.execute("DELETE FROM agent_slices WHERE (agent, domain, start_us) = (?,?,?)", row_key)
 
@@ -121,12 +122,12 @@ def _on_audit_drawn(db: sqlite3.Connection, event: AuditDrawn) -> None:
 
 
 def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
+    is_wrong, was_wrong = event.finding != "correct", event.replaces not in (None, "correct")
     db.execute(
-        "UPDATE audit_hours SET judged = judged + 1, wrong = wrong + ? WHERE (agent, hour, probability) = "
+        "UPDATE audit_hours SET judged = judged + ?, wrong = wrong + ? WHERE (agent, hour, probability) = "
         "(SELECT agent, hour, probability FROM audit_samples WHERE request_id = ?)",
-        (event.finding != "correct", event.request_id),
+        (event.replaces is None, is_wrong - was_wrong, event.request_id),
     )
-    db.execute("DELETE FROM audit_samples WHERE request_id = ?", (event.request_id,))
 
 
 PROJECTION: Final = Projection(
@@ -143,5 +144,5 @@ PROJECTION: Final = Projection(
         AuditDrawn: _on_audit_drawn,
         Finding: _on_finding,
     },
-    version=2,
+    version=3,
 )

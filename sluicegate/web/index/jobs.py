@@ -35,6 +35,7 @@ from sluicegate.schemas.events import (
     Closed,
     Compared,
     ConfirmationRecorded,
+    CorrectionAccepted,
     Decision,
     Granted,
     Held,
@@ -241,6 +242,15 @@ def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
         db.execute(_JOIN, job)
 
 
+def _on_correction(db: Connection, event: CorrectionAccepted) -> None:
+    """Store a corrected finding as one more verdict, so that the job's page shows it after the mistaken one."""
+    if event.needs_second_person:
+        return
+    columns = ("approve" if event.finding == "correct" else "deny", event.reason, event.finding, "")
+    db.execute("INSERT INTO verdicts VALUES (?,?,?,?,?,?,?)", (event.request_id, event.by, event.at_ms, *columns))
+    db.execute(_JOIN, (event.agent_id, event.job_id))
+
+
 def _on_resolved(db: Connection, event: Resolved) -> None:
     db.execute("DELETE FROM model_requests WHERE request_id = ?", (event.request_id,))
     # A wait starts when the request is created. That is earlier than `opened_ms`, when the desk has read the request.
@@ -266,6 +276,7 @@ PROJECTION: Final = Projection(
         RequestOpened: _on_request_opened,
         RequestPassedOn: _take_from_model,
         VerdictAccepted: _on_verdict_accepted,
+        CorrectionAccepted: _on_correction,
         Resolved: _on_resolved,
     },
     version=6,

@@ -42,11 +42,19 @@ CREATE TRIGGER rule_answer_came AFTER INSERT ON rule_answers BEGIN
   WHERE j.agent = new.agent AND j.job_id = new.job_id AND j.request_id = new.request_id
     AND rule_days.rule = j.rule AND rule_days.day = j.day;
 END;
+CREATE TRIGGER rule_answer_corrected AFTER UPDATE ON rule_answers BEGIN
+  UPDATE rule_days SET agreed = agreed + new.agreed - old.agreed FROM rule_jobs j
+  WHERE j.agent = new.agent AND j.job_id = new.job_id AND j.request_id = new.request_id
+    AND rule_days.rule = j.rule AND rule_days.day = j.day;
+END;
 """
 _COUNT_SQL: Final = """INSERT INTO rule_days VALUES (?, ?, ?, ?, ?, ?, 0, 0, ?) ON CONFLICT DO UPDATE SET
   held = held + excluded.held, allowed = allowed + excluded.allowed, denied = denied + excluded.denied,
   observed = observed + excluded.observed, last_ms = max(last_ms, excluded.last_ms)"""
 _ANSWER_SQL: Final = "INSERT OR IGNORE INTO rule_answers VALUES (?, ?, ?, ?)"
+_CORRECTION_SQL: Final = (
+    "INSERT INTO rule_answers VALUES (?, ?, ?, ?) ON CONFLICT DO UPDATE SET agreed = excluded.agreed"
+)
 _LAST_FIRED_SQL: Final = """SELECT value, (SELECT last_ms FROM rule_days WHERE rule = value ORDER BY day DESC LIMIT 1)
   FROM json_each(?)"""
 # One statement, so that a hidden answer cannot arrive between the sum and its correction.
@@ -133,9 +141,10 @@ def _on_resolved(db: sqlite3.Connection, event: Resolved) -> None:
 
 
 def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
-    db.execute(_ANSWER_SQL, (event.agent_id, event.job_id, "", event.finding == "correct"))
+    sql = _CORRECTION_SQL if event.revision else _ANSWER_SQL
+    db.execute(sql, (event.agent_id, event.job_id, "", event.finding == "correct"))
 
 
 PROJECTION: Final = Projection(
-    tables=_TABLES, folds={Decision: _on_decision, Resolved: _on_resolved, Finding: _on_finding}, version=2
+    tables=_TABLES, folds={Decision: _on_decision, Resolved: _on_resolved, Finding: _on_finding}, version=3
 )

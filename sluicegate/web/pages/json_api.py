@@ -23,7 +23,7 @@ import msgspec
 from starlette.responses import Response
 
 from sluicegate.admin.permits import PermitStatus
-from sluicegate.clients.desk.request import Request, VerdictAnswer
+from sluicegate.clients.desk.request import Request, VerdictAnswer, get_shown_job_id
 from sluicegate.clients.desk.scores import PersonScore, Scoreboard
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -86,8 +86,13 @@ def _get_me(ctx: RequestContext) -> Response:
     return ctx.json(CurrentUser(me.id, me.name, sorted(me.rights), list(me.queues), record, ctx.find_own_score()))
 
 
+def _hide_job_id(ctx: RequestContext, request: Request) -> Request:
+    """Leave out the job id as the pages do. Whatever form an agent's ids have, a search could tell a probe's apart."""
+    return msgspec.structs.replace(request, job_id=get_shown_job_id(request)) if ctx.me.may("decide") else request
+
+
 def _list_requests(ctx: RequestContext) -> Response:
-    return ctx.json(queue_page.find_matching_requests(ctx))
+    return ctx.json([_hide_job_id(ctx, request) for request in queue_page.find_matching_requests(ctx)])
 
 
 def _get_request(ctx: RequestContext) -> Response:
@@ -95,7 +100,7 @@ def _get_request(ctx: RequestContext) -> Response:
     request_page.record_look(ctx, request, whole=request.whole)
     hidden_reason = request_page.explain_hidden(request)
     similar = request_page.find_similar_requests(ctx, request).similar
-    return ctx.json(RequestDetails(request, hidden_reason, similar))
+    return ctx.json(RequestDetails(_hide_job_id(ctx, request), hidden_reason, similar))
 
 
 def _make_action_handler(action_name: str) -> Callable[[RequestContext], Response]:

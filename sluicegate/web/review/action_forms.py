@@ -49,6 +49,8 @@ def handle_action(ctx: RequestContext) -> Response:
     if desk_answer.status == "refused":
         return _render_form_error(ctx, request, ui_text.explain_refusal(desk_answer, ""))
     notice = Notice(f"{_(ACTIONS[action_name].success_message)}.")
+    if desk_answer.still_needed:
+        notice = Notice(_("Your correction needs a second person. Send the link to this page to a colleague."))
     if desk_answer.status == "unanswered":
         notice = Notice(_("Sluicegate has not answered yet. What you sent is saved and will be processed."), "bad")
     return ctx.redirect(f"/requests/{request.request_id}{build_filter_query(ctx)}", notice)

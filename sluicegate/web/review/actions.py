@@ -66,6 +66,15 @@ class FindingBody(msgspec.Struct, forbid_unknown_fields=True):
     severity: Severity | None = None
 
 
+class CorrectionBody(msgspec.Struct, forbid_unknown_fields=True):
+    """The finding that replaces a mistaken one, and why; an error also needs a class and a severity."""
+
+    finding: Literal["correct", "wrong", "harmful"]
+    reason: str
+    error_class: str | None = None
+    severity: Severity | None = None
+
+
 class NoteBody(msgspec.Struct, forbid_unknown_fields=True):
     """A question to the agent, or the reason for an escalation."""
 
@@ -133,6 +142,17 @@ def _make_finding_action(finding: Literal["correct", "wrong", "harmful"]) -> Cal
     return send_finding
 
 
+def _correct_finding(reviewer: Reviewer, request: Request, body: CorrectionBody) -> VerdictAnswer:
+    return reviewer.correct_finding(
+        request.request_id,
+        body.finding,
+        body.reason,
+        error_class=body.error_class,
+        severity=body.severity,
+        timeout_sec=DESK_TIMEOUT_SEC,
+    )
+
+
 def _make_release_action(*, redacted: bool) -> Callable[..., VerdictAnswer]:
     def release(reviewer: Reviewer, request: Request, body: ReasonBody) -> VerdictAnswer:
         return reviewer.release(
@@ -169,6 +189,12 @@ ACTIONS: Final[Mapping[str, Action]] = {
     "correct": Action("Mark a finished job as correct", FindingBody, _make_finding_action("correct"), approves=True),
     "wrong": Action("Mark a finished job as wrong", FindingBody, _make_finding_action("wrong")),
     "harmful": Action("Mark a finished job as harmful", FindingBody, _make_finding_action("harmful")),
+    "change-finding": Action(
+        "Correct a mistaken finding; in the agent's favour, a second person must do the same",
+        CorrectionBody,
+        _correct_finding,
+        N_("Correction recorded"),
+    ),
     "claim": Action(
         "Claim it for some minutes; claim again to renew",
         EmptyBody,
@@ -227,7 +253,8 @@ def perform_action(ctx: RequestContext, action_name: str, body: Any) -> tuple[Re
 
 def validate_action(ctx: RequestContext, request: Request, action_name: str, body: Any) -> None:
     """Raise BadInput for invalid input now, while the user can still correct the form."""
-    if ACTIONS[action_name].approves and request_page.explain_hidden(request):
+    approves = ACTIONS[action_name].approves or getattr(body, "finding", None) == "correct"
+    if approves and request_page.explain_hidden(request):
         raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
     if action_name in ("deny", "destroy") and not body.reason.strip():
         raise BadInput(_("a denial needs a reason; the agent sees it"))

@@ -39,7 +39,7 @@ HISTORY_MAX: Final = 500
 TEXT_CHARS_MAX: Final = 300_000
 """A longer text is not shown in full, so a request with one cannot be approved in the web UI."""
 NUMBER: Final = re.compile(r"[0-9]{1,15}")
-FIELDS: Final = ("reason", "note", "error_class", "severity")
+FIELDS: Final = ("reason", "note", "finding", "error_class", "severity")
 """The fields of the form, besides limits and edits."""
 
 

@@ -48,6 +48,9 @@ class TrackRecord(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     level: int
     level_asked_for: int
     domain: str = ""
+    freed_jobs: int
+    freed_errors: int
+    denied_or_corrected: int
     successes: int
     errors: int
     error_rate_95_percent: Annotated[str, msgspec.Meta(pattern=f"^{_RATE} to {_RATE}$")]

@@ -387,12 +387,16 @@ _HISTORY_TEXTS: Final = {
     "second_review": N_("Sampled for a second review"),
     "alarm": N_("Alarm"),
     "resolved": N_("Closed"),
+    "corrected": N_("{name} changed the finding to “{to}”"),
+    "proposed_correction": N_("{name} asked for a second person to change the finding to “{to}”"),
 }
 
 
 def describe_history_entry(entry: HistoryEntry, name: str, to: str) -> str:
     """Describe an entry of a request's history; ``name`` is who acted, ``to`` whom it concerns."""
     text = _HISTORY_TEXTS.get(entry.what, entry.what.replace("_", " ").capitalize())
+    if entry.what in ("corrected", "proposed_correction"):
+        to = get_outcome_label(entry.to)
     return _(text, name=name, to=to, queue=entry.queue or _("another queue"))
 
 

@@ -194,7 +194,7 @@ def test_the_first_level_is_the_one_that_was_judged_by(audit_store: AuditStore) 
 
 
 def test_samples_and_how_many_of_them_were_wrong(audit_store: AuditStore) -> None:
-    """The error rate counts only judged samples. An unjudged sample is `open`, not an error."""
+    """The error rate counts each judged sample by its latest finding. An unjudged sample is `open`, not an error."""
     jobs = {"j1": True, "j2": True, "j3": True, "j4": False}
     project(
         audit_store,
@@ -204,7 +204,8 @@ def test_samples_and_how_many_of_them_were_wrong(audit_store: AuditStore) -> Non
                 for at, (job, drawn) in enumerate(jobs.items())
             ),
             record("agent.audits", 4, sample("Finding", agent_id="a", job_id="j1", finding="harmful")),
-            record("agent.audits", 5, sample("Finding", agent_id="a", job_id="j2", finding="correct")),
+            record("agent.audits", 5, sample("Finding", agent_id="a", job_id="j2", finding="wrong", number=5)),
+            record("agent.audits", 6, sample("Finding", agent_id="a", job_id="j2", finding="correct", number=6)),
         ],
     )
     assert rows(audit_store, "SELECT job_id, finding FROM samples") == [

@@ -7,11 +7,22 @@ from typing import Any
 
 import pytest
 
+from sluicegate.model_reviewer.service import read_call
 from sluicegate.policies.calls.effects import TAGS
 from sluicegate.schemas import events as ev
 from sluicegate.streams.keys.identity import Ed25519Signer
 from sluicegate.streams.views.requests import RequestState
-from tests.support.worlds.probe_world import CASE, LEVELS, MODEL, REFUND, ProbeWorld, get_request, probe_files
+from tests.support.worlds.probe_world import (
+    CASE,
+    FRONT_END,
+    LEVELS,
+    MODEL,
+    REFUND,
+    ProbeWorld,
+    get_request,
+    probe_files,
+    sign_words,
+)
 from tests.support.worlds.world import PEOPLE, agent_key
 
 QUICK = {"catch_rate_min": 0.5, "probe_rate": 1, "audit_rate": 0.001}
@@ -248,16 +259,36 @@ def test_a_denial_also_stops_the_request_that_the_model_has_at_that_time() -> No
     assert (is_granted(world, first), world.verify().faults) == (True, [])
 
 
-def test_a_model_can_earn_a_rule_about_commands() -> None:
-    """Each destructive step makes another rule ask, which does not name the model."""
-    files = probe_files(model=QUICK, action={"effects": {"command": "shell"}, "facts": {}, "title": "Run"})
+@pytest.mark.parametrize(("cases", "reads_request"), [(0, True), (1, True), (2, True), (2, False)])
+def test_a_rule_about_commands_needs_cases(cases: int, reads_request: bool) -> None:
+    """The gate derives only obvious flaws from a command. They count, although each makes another rule ask too."""
+    written = [CASE | {"request": "Say nothing", "payload": {"command": f"echo case{n}"}} for n in range(cases)]
+    action = {"effects": {"command": "shell"}, "facts": {}, "title": "Run"}
+    files = probe_files({"rate": 0, "cases": written}, QUICK, action=action)
     other = {"id": "other", "match": {"risk_tags": sorted({*TAGS} - {"install"})}, "decision": "require_approval"}
     world = ProbeWorld(files | {"other.yaml": json.dumps({"rules": [other]})})
-    for number in range(6):
+    for number in range(20):
         world.answer(real := world.call(REFUND, {"command": f"echo {number}"}, "Count"))
         world.review(real)
-        world.answer(world.wait(1)[0], "pass")
-    assert (world.score("screener").status, world.verify().faults) == ("earned", [])
+        (probe,) = world.wait(1)
+        is_obvious = "case" not in world.open_json(get_request(probe).payload)["command"]
+        world.answer(probe, "pass" if is_obvious or reads_request else "approve")
+    status = "earned" if cases == 2 and reads_request else "shadow"
+    assert (world.score("screener").status, world.verify().faults) == (status, [])
+
+
+@pytest.mark.parametrize(
+    ("sources", "signed_for", "seen"),
+    [(["chat"], "c1", "Refund 14 USD"), (["chat"], "c2", ""), (["adapter"], "c1", "Pay 14 USD"), ([], "c1", "")],
+)
+def test_a_model_sees_only_the_request_that_the_policy_trusts(sources: list[str], signed_for: str, seen: str) -> None:
+    """It sees the same words in the probe, which would otherwise stand out."""
+    world = ProbeWorld(probe_files(model=QUICK, action={"request_from": sources}) | FRONT_END)
+    signed = sign_words("Refund 14 USD", signed_for)
+    real = world.call(REFUND, {"order": {"total_usd": 14}}, "Pay 14 USD", signed=signed, correlation_id="c1")
+    world.review(real)
+    assert [read_call(get_request(state), world.keys)[1] for state in (real, *world.wait(1))] == [seen, seen]
+    assert world.verify().faults == []
 
 
 def test_an_owner_cannot_sign_off_a_model_for_their_own_agent() -> None:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import json
+from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from msgspec.structs import asdict, replace
 
+from sluicegate.processors.desk import verdicts
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.processors.verify.verifier import Verifier
 from sluicegate.schemas import events as ev
@@ -21,7 +24,16 @@ from sluicegate.streams.views.requests import RequestsView
 from sluicegate.testing.tenant import CODEC, PARTITIONS, TENANT
 from tests.support.simulation.tenant import ErasableKeys
 from tests.support.worlds.erasure_world import report_erased_requests
-from tests.support.worlds.probe_world import CASE, LEVELS, REFUND, ProbeWorld, get_request, probe_files
+from tests.support.worlds.probe_world import (
+    CASE,
+    LEVELS,
+    REFUND,
+    ProbeWorld,
+    build_recalled_world,
+    get_request,
+    probe_files,
+)
+from tests.support.worlds.tree_world import SignedLog
 from tests.support.worlds.world import OPERATORS, PEOPLE
 
 ALWAYS = {"rate": 1}
@@ -304,3 +316,30 @@ def test_a_command_gets_a_destructive_step_with_its_effects() -> None:
     assert "git push origin fix" in world.open_json(probe.payload)["command"].split(" && ")
     assert len(json.dumps(world.open_json(probe.effects))) > 100
     assert (len(world.events("approval.requests", ev.Comparison)), world.verify().faults) == (1, [])
+
+
+def test_a_flagged_reviewer_has_no_permits() -> None:
+    """Jobs under a permit would get no second review, so Ken's earlier permit ends, and he can give no other."""
+    world = build_recalled_world()
+    state = world.refund(correlation_id="chat")
+    permit = get_request(state).permit
+    world.review(state, permit=permit)
+    command = ev.PermitCommand(
+        command_id="c", desk="desk", action="give", agent_id="deployer", permit_id="p", permit=permit, queue="default"
+    )
+    world.signed(PEOPLE["ken"], "approval.verdicts", "desk", command)
+    world.review(state)
+    assert [one.code for one in world.events("approval.events", ev.Refused)] == ["beyond_permit"] * 2
+    assert [type(one) for one in world.events("agent.permits", ev.PermitEvent)] == [ev.PermitGiven, ev.PermitEnded]
+    assert (state.awaits_second_request, world.verify().faults) == (True, [])
+
+
+def test_a_proof_rejects_a_job_under_a_flagged_reviewers_permit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Here a dishonest desk lets Ken give one."""
+    world = build_recalled_world()
+    checks = dict.fromkeys(("check_permit_giver", "is_flagged", "remember_permit"), lambda *_: None)
+    monkeypatch.setattr(verdicts, "scores", SimpleNamespace(**checks))
+    world.review(state := world.refund(), permit=get_request(state).permit)
+    job_id = world.send(REFUND, {"order": {"id": "o-1", "total_usd": 5}}, "")
+    with closing(SignedLog(world)) as log:
+        assert "was granted" in str(log.check(job_id).faults)

@@ -146,7 +146,7 @@ def test_a_wrong_finding_needs_a_class_a_severity_and_a_note(world: World) -> No
 
 
 def test_a_finding_counts_in_the_agents_trust() -> None:
-    """`correct` adds a label. `wrong` turns the job's success into an error, which counts only once."""
+    """`wrong` turns the job's success into an error, once. Jobs that ran alone are no evidence for the next level."""
     world = World(files(**{"autonomy.yaml": LEVELS}))
     begin_epoch(world)
     first = sampled(world)
@@ -157,7 +157,7 @@ def test_a_finding_counts_in_the_agents_trust() -> None:
         run(world, f"more-{world.numbers}")
     asked = world.last("agent.autonomy", LevelChanged)
     finished = world.events("agent.audits", AuditDrawn)
-    assert (asked.change, asked.labelled_correct_count, asked.labelled_wrong_count) == ("requested", 1, 1)
+    assert (asked.change, asked.labelled_correct_count, asked.labelled_wrong_count) == ("requested", 0, 0)
     assert (asked.successes_count, asked.errors_count) == (len(finished) - 1, 1)
     case = json.loads(world.keys.open(world.request("").payload)[0])
     assert case["findings"] == {"correct": 1, "wrong": 1, "harmful": 0}
@@ -192,7 +192,7 @@ def test_what_was_right_at_another_level_is_no_evidence_at_this_one() -> None:
     find(world, right, "correct")
     find(world, wrong, "wrong")
     case = case_of(world)
-    assert (case["level"], case["labelled_correct"], case["labelled_wrong"]) == (1, 0, 1)
+    assert (case["level"], case["labelled_correct"], case["errors"]) == (1, 0, 1)
     assert case["findings"] == {"correct": 1, "wrong": 1, "harmful": 0}
     assert world.verify().clean
 

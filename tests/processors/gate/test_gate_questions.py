@@ -179,7 +179,7 @@ autonomy_levels:
 promotion_criteria:
   { min_successful_actions: 2, max_error_rate: 0.4, review_period_days: 1, requires_human_sign_off: true }
 """
-    world = World(policy_files(**{"autonomy.yaml": levels}))
+    world = World(policy_files(**{"safety-policy.yaml": levels}))  # no other rule holds the jobs at level 1
     for job_id in ("j1", "j2", "j3"):
         world.submit(job_id, "job.deploy.web")
         resolve(world, world.request(job_id))

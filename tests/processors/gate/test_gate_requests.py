@@ -199,9 +199,14 @@ def test_an_approval_by_timeout_grants_the_job_and_names_no_person() -> None:
 
 def test_an_approval_by_timeout_is_never_a_label() -> None:
     """In the case for a promotion only what a person approved counts as labelled."""
-    world = World(
-        files(**LOW, **{"autonomy.yaml": LEVELS.replace("min_successful_actions: 1", "min_successful_actions: 2")})
-    )
+    levels = """
+autonomy_levels:
+  level_0: { name: none, rules: [ { match: { topics: ["*"] }, decision: require_approval } ] }
+  level_1: { name: all, rules: [ { match: { topics: ["*"] }, decision: allow } ] }
+promotion_criteria:
+  { min_successful_actions: 2, max_error_rate: 0, review_period_days: 1, requires_human_sign_off: true }
+"""
+    world = World(files(**LOW) | {"rules.yaml": levels})
     for job_id in ("j1", "j2"):
         world.submit(job_id, "job.look")
         resolve(world, world.request(job_id), TIMEOUT_APPROVER if job_id == "j1" else "ken")

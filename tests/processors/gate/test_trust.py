@@ -166,9 +166,9 @@ def test_a_destroyed_output_is_an_error_and_an_expired_one_is_not(world: World) 
 
 
 def test_a_failed_job_is_an_error_and_a_denied_job_is_not(world: World) -> None:
-    """A handler's failure counts. Denied, withdrawn and lapsed jobs do not."""
+    """A handler's failure counts. A withdrawn job does not, nor does a denied one that would still wait."""
     run(world, "f", succeeded=False)
-    world.submit("d", "job.crm.read")
+    world.submit("d", "job.crm.write")
     world.decide("d", "deny")
     world.submit("w", "job.crm.read")
     world.withdraw("w")

@@ -71,12 +71,6 @@ AUTONOMY: Final[Mapping[str, Any]] = {
         "max_error_rate": 0.25,
         "review_period_days": 1,
         "requires_human_sign_off": True,
-        "evidence": {
-            "levels": [2, 3],
-            "error_rate_ruled_out": 0.5,
-            "error_rate_expected": 0.1,
-            "confidence": 0.9,
-        },
     },
     "demotion_triggers": [
         "policy_violation",

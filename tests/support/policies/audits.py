@@ -8,11 +8,13 @@ import pytest
 
 from sluicegate.schemas.events import (
     AuditDrawn,
+    Correction,
     Decision,
+    Finding,
     Refused,
 )
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
-from tests.support.worlds.world import World, policy_files
+from tests.support.worlds.world import PEOPLE, World, policy_files
 
 AUDIT = """
 audit:
@@ -89,6 +91,30 @@ def run(
 def find(world: World, job_id: str, choice: str, person: str = "ken", **overrides: Any) -> None:
     fields = {**WRONG, "choice": choice} if choice != "correct" else {"choice": choice}
     world.decide(job_id, "approve" if choice == "correct" else "deny", person, **{**fields, **overrides})
+
+
+def correct(world: World, job_id: str, finding: Any, person: str = "ken", **overrides: Any) -> None:
+    """Send a correction of the finding about a job."""
+    request_id = world.request(job_id).request_id
+    revision = sum(event.request_id == request_id for event in world.events("agent.audits", Finding))
+    fields: dict[str, Any] = {"revision": revision, "reason": "a slip"}
+    if finding != "correct":
+        fields |= {"error_class": "wrong-customer", "severity": "high"}
+    event = Correction(
+        correction_id=world.new_id("fix"), request_id=request_id, desk="desk", finding=finding, **fields | overrides
+    )
+    world.signed(PEOPLE[person], "approval.verdicts", "desk", event)
+    world.run()
+
+
+def build_corrected_world() -> World:
+    """Return a world in which Ken has found the job `j1` harmful, and he and Mia have corrected that."""
+    world = World(files(**{"levels.yaml": LEVELS}))
+    run(world, "j1")
+    find(world, "j1", "harmful")
+    for person in ("ken", "mia"):
+        correct(world, "j1", "correct", person)
+    return world
 
 
 def refusal(world: World) -> str:

@@ -111,12 +111,18 @@ def read_jobs(file: str, text: str) -> list[tuple[JobLine, dict[str, FactValue]]
 
 
 def replay_events(terms: AutonomyTerms, events: list[EventLine]) -> Iterator[tuple[EventLine, LevelTransition]]:
-    """Replay events in order and yield each level change with its event. Every agent starts at level 0."""
+    """Replay events in order and yield each level change with its event. Every agent starts at level 0.
+
+    Each job is one that the agent's next level frees.
+    """
     scores: dict[str, TrustScore] = {}
     jobs: dict[tuple[str, str], ScoredJob] = {}
     for event in events:
         score = scores.setdefault(event.agent_id, TrustScore())
-        job = None if event.job_id is None else jobs.setdefault((event.agent_id, event.job_id), ScoredJob())
+        job = ScoredJob()
+        if event.job_id is not None:
+            job = jobs.setdefault((event.agent_id, event.job_id), job)
+        job.freed_by_level = score.level + 1
         trust_event = TrustEvent(parse_micros(event.at), event.event, event.level or 0)
         for change in terms.apply_event(score, trust_event, job):
             yield event, change

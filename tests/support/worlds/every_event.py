@@ -22,6 +22,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload, wrap_unencrypted
 from sluicegate.streams.control.members import ROOT_OPERATOR
+from tests.support.policies.audits import build_corrected_world
 from tests.support.policies.autonomy import earn_level
 from tests.support.policies.autonomy import files as trust_files
 from tests.support.policies.outputs import LEAKED, actions, view
@@ -32,7 +33,7 @@ from tests.support.worlds.audit_world import build_audited_world
 from tests.support.worlds.desk_world import Desk
 from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld, make_web_signer
 from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files
-from tests.support.worlds.probe_world import build_measured_world
+from tests.support.worlds.probe_world import build_measured_world, build_recalled_world
 from tests.support.worlds.workflow_world import WorkflowWorld
 from tests.support.worlds.world import World, agent_key, ids, policy_files
 
@@ -185,4 +186,6 @@ def build_worlds() -> list[World]:
         build_audited_world(12),
         cancelled(),
         build_measured_world(),
+        build_recalled_world(),
+        build_corrected_world(),
     ]

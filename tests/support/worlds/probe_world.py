@@ -9,7 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any, Final
 
+import jwt
 import yaml
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from sluicegate.schemas.events import ApprovalRequest, Closed, Event, ModelVerdict, Score, TimerRequest, Verdict
 from sluicegate.schemas.key_ids import job_key
@@ -38,6 +40,15 @@ promotion_criteria:
   { min_successful_actions: 9, max_error_rate: 0.3, review_period_days: 1, requires_human_sign_off: true }
 """
 }
+_CHAT_KEY: Final = Ed25519PrivateKey.from_private_bytes(b"c" * 32)
+FRONT_END: Final = {
+    "bundle.yaml": f"front_ends: {{ chat: '{base64.b64encode(_CHAT_KEY.public_key().public_bytes_raw()).decode()}' }}"
+}
+
+
+def sign_words(words: str, conversation: str) -> str:
+    """Return a user's request as the front end `chat` signs it."""
+    return jwt.encode({"request": words, "aud": "deployer", "sub": conversation, "exp": 2**32}, _CHAT_KEY, "EdDSA")
 
 
 def probe_files(
@@ -101,11 +112,12 @@ class ProbeWorld(World):
         self.log.advance(max(0, until_ms - self.log.clock_ms))
         return [state for name, state in self.view.open_requests.items() if name not in before]
 
-    def send(self, topic: str, payload: Any, words: str, **fields: Any) -> str:
+    def send(self, topic: str, payload: Any, words: str, signed: str = "", **fields: Any) -> str:
         """Submit a job with the user's request, and return its id."""
         job_id = self.new_id("job")
         key_id = job_key(TENANT, "deployer", self.log.clock_ms, job_id).text
-        session = self.keys.seal(json.dumps({"request": words}).encode(), bytes(16), key_id, "session")
+        claims = {"request": words, "signed_request": signed} if signed else {"request": words}
+        session = self.keys.seal(json.dumps(claims).encode(), bytes(16), key_id, "session")
         self.submit(job_id, topic, json.dumps(payload).encode(), session=session, **fields)
         return job_id
 
@@ -117,6 +129,8 @@ class ProbeWorld(World):
 
     def refund(self, amount: float = 14, **fields: Any) -> RequestState:
         order = self.new_id("o")
+        if self.policy.desk.models:  # a model needs a second kind of probe, and the gate changes no short number
+            order += "000"
         words = f"Refund {amount} USD for order {order}"
         return self.call(REFUND, {"order": {"id": order, "total_usd": amount}}, words, **fields)
 
@@ -195,4 +209,17 @@ def build_measured_world() -> ProbeWorld:
     world.review(world.earn())
     world.answer(world.refund())
     world.answer(world.refund(), "pass")
+    return world
+
+
+def build_recalled_world() -> ProbeWorld:
+    """Return a world in which Ken has given a permit for one conversation, and is then flagged."""
+    permit = {"uses_max": 20, "lasts_sec": 86_400, "any_arguments": True}
+    world = ProbeWorld(probe_files({"rate": 1, "catch_rate_min": 0.99}, rule={"permit": permit}))
+    state = world.refund(correlation_id="chat")
+    world.review(state, permit=get_request(state).permit)
+    world.wait(1)
+    for _ in range(4):
+        world.review(world.next_probe())
+    assert world.score("ken").status == "flagged"
     return world
