@@ -23,6 +23,7 @@ nav:
       - Write and publish policies: docs/guides/policies.md
       - Judge commands, SQL and recipients: docs/guides/commands-and-targets.md
       - Remember approvals with permits: docs/guides/permits.md
+      - Keep an agent's users separate: docs/guides/end-users.md
       - Write a workflow: docs/guides/workflows.md
       - Write an agent on Kafka: docs/guides/agents.md
       - Write a worker: docs/guides/workers.md

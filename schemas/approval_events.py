@@ -62,6 +62,7 @@ from sluicegate.schemas.records import (
     Tenant,
     Threshold,
     TimeoutAction,
+    UserSource,
     VerdictId,
     VerdictKind,
     VerdictRef,
@@ -122,6 +123,7 @@ class ApprovalRequest(Event, kw_only=True):
     run_id: RunId | None = None
     plan_hash: PlanHash | None = None
     on_behalf_of: Annotated[str | None, "the person for whom the agent acts; may not approve"] = None
+    user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     facts: Annotated[list[Fact], "the facts that the decision used"] = []
     effects: Annotated[

@@ -79,6 +79,7 @@ class TokenChanged(Event, kw_only=True):
     token_sha256: Annotated[str | None, "SHA-256 in hex of the new token; null if tokens are only revoked"] = None
     by: Annotated[str, "who changed it; must be the signer"]
     expires_at_ms: Annotated[int | None, "when the token stops working, ms since the epoch; null: never"] = None
+    user: Annotated[str | None, "the end user of the new token; with a user, only that user's tokens end"] = None
     keeps_others: Annotated[bool, "whether the agent's other tokens stay valid"] = False
     revokes: Annotated[str | None, "with `keeps_others`: the id of one token that ends, the beginning of its hash"] = (
         None

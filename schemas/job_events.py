@@ -74,7 +74,9 @@ from sluicegate.schemas.records import (
     SubmittedHash,
     Succeeded,
     Tenant,
+    TermsHash,
     TrustScore,
+    UserSource,
     WorkerId,
 )
 
@@ -91,6 +93,7 @@ Parts = Annotated[list[StoredPart], "the parts of the output that are too large 
 RequestKeyName = Annotated[str, "`conversation:` and the conversation's id; `erase --job` takes this like a job's id"]
 UserWords = Annotated[Sealed, "the last 16 kB of what the user has written in the conversation, encrypted; a claim"]
 IsDelivered = Annotated[bool, "whether the result has reached the caller; if not, an identical call gets it"]
+TokenUser = Annotated[str, "from the agent API: the user of the caller's token, or empty; other users are not affected"]
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 
@@ -109,6 +112,7 @@ class Intent(Event, kw_only=True):
     parents: Parents = []
     run_id: RunId | None = None
     on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
     plan_hash: PlanHash | None = None
     ask: Ask | None = None
     correlation_id: CorrelationId | None = None
@@ -126,11 +130,9 @@ class Intent(Event, kw_only=True):
     runner_id: Annotated[
         str | None, "if the agent runs the job itself: the call that takes the permission, if it is granted at once"
     ] = None
-    call_hash: Annotated[
-        str | None, "keyed hash of topic, arguments and folders, 32 hex digits; identical calls have the same one"
-    ] = None
+    terms_hash: TermsHash | None = None
     conversation_id: Annotated[
-        str | None, "the conversation in which a denial stands, if that is not `correlation_id`, as in a subagent"
+        str | None, "for a subagent: its parent's conversation; `correlation_id` must begin with this and a slash"
     ] = None
 
 
@@ -164,6 +166,8 @@ class ConversationEnded(Event, kw_only=True):
 
     agent_id: AgentId
     conversation: CorrelationId
+    token_user: TokenUser = ""
+    on_behalf_of: Annotated[str | None, "the only user for whom it ends; null for all that the token reaches"] = None
 
 
 class Withdrawal(Event, kw_only=True):
@@ -173,6 +177,7 @@ class Withdrawal(Event, kw_only=True):
     agent_id: AgentId
     reason: Annotated[str | None, WORDING, "why, in a workflow's words; an agent's are in its context"] = None
     context: Context | None = None
+    token_user: TokenUser | None = None
 
 
 class Reinstatement(Event, kw_only=True):
@@ -210,7 +215,6 @@ class Decision(ReadingEvent, kw_only=True):
     run_id: RunId | None = None
     correlation_id: CorrelationId | None = None
     plan_hash: PlanHash | None = None
-    on_behalf_of: OnBehalfOf | None = None
     parents: Parents = []
     level: Level | None = None
     observed: Observed | None = None
@@ -308,6 +312,8 @@ class Closed(SubmissionEvent, kw_only=True):
     run_id: RunId | None = None
     is_refused: Annotated[bool, "whether the job failed without running, because it exceeds a constraint"] = False
     job_hash: Annotated[str | None, "the hash of the job, if it has ended without a decision"] = None
+    on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
 
 
 class AttemptLost(SubmissionEvent, kw_only=True):
@@ -415,6 +421,7 @@ class Grant(Event, kw_only=True):
     run_id: RunId | None = None
     plan_hash: PlanHash | None = None
     on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     submitted_hash: SubmittedHash | None = None
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None

@@ -22,6 +22,7 @@ from sluicegate.schemas.records import (
     Queue,
     Reason,
     Scope,
+    UserSource,
 )
 
 PermitId = Annotated[str, "id of the permit: that of the approval request, or of the offer"]
@@ -50,6 +51,10 @@ class PermitTerms(PermitEvent, kw_only=True):
     agent_version: Annotated[str, "version of the agent in the policy; another one ends the permit"]
     since_control_offset: Annotated[int, "control offset when the job arrived; a later revocation ends the permit"]
     conversation: Conversation | None = None
+    on_behalf_of: Annotated[str | None, "the job's end user, if it has one; the permit then covers only that user"] = (
+        None
+    )
+    user_source: UserSource = "agent"
     permit: Annotated[Permit, "for an offer: the most that may be permitted; else what is permitted"]
     offered_scopes: Annotated[list[Scope], "all that was offered; `permit.scopes` has the numbers that count"]
     constraints: Annotated[str, "constraints of every job under the permit, as canonical JSON"] = "{}"
@@ -64,6 +69,11 @@ class PermitTerms(PermitEvent, kw_only=True):
     def covers_conversation(self) -> bool:
         """Whether it names scopes that are so wide that they must never outlive their conversation."""
         return any(scope.lasts == "conversation" for scope in self.chosen_scopes)
+
+    @property
+    def is_for_one_conversation(self) -> bool:
+        """Whether it holds only in its conversation, because of its scopes or because its givers chose that."""
+        return self.permit.conversation_only or self.covers_conversation
 
 
 class PermitOffered(PermitTerms, kw_only=True):

@@ -141,6 +141,11 @@ JudgedTags = Annotated[list[str], "risk tags of the topic and of the agent, sort
 Level = Annotated[int, "autonomy level of the agent; null where the policy has no levels"]
 ModelId = Annotated[str, "name of the model that reviews first"]
 OnBehalfOf = Annotated[str, "the person for whom the agent acts"]
+UserSource = Annotated[
+    Literal["agent", "token", "front_end"],
+    "who has named `on_behalf_of`: the `agent` only claims a user, while a `token` or a `front_end` authenticates one",
+]
+TermsHash = Annotated[str, "from the agent API: keyed hash of what else must be equal for an identical call to join"]
 OutputHash = Annotated[str, "SHA-256 in hex of the salt and the raw output"]
 Parents = Annotated[list[str], "ids of the jobs that this one follows from"]
 PlanHash = Annotated[str, "hash of the approved plan that the workflow run must match"]
@@ -364,6 +369,7 @@ class Reading(msgspec.Struct, kw_only=True):
     tags: Annotated[list[str], "risk tags that were derived from the content, sorted"] = []
     schema_violation: Annotated[str | None, WORDING, "how the payload breaks the schema of its action"] = None
     has_redaction_mark: Annotated[bool, "whether the payload repeats a mark that output review inserted"] = False
+    call_hash: Annotated[str, "keyed hash of topic, arguments and folder; identical calls have the same one"] = ""
     retry_key: Annotated[str | None, "keyed hash that the agent's retries share, if a rule counts them"] = None
     action_hash: Annotated[str | None, "keyed hash of the action for all agents, if a rule uses `done_before`"] = None
     shape_bin: Annotated[int | None, "for the anomaly score: the bin of the payload's keys and types"] = None
@@ -384,6 +390,9 @@ class ReadingEvent(SubmissionEvent, kw_only=True):
     """An event that records what the gate has read. The first event of a job is one, as is the first after an edit."""
 
     reading: Annotated[Reading | None, "what the gate has read; null if a job only stays on hold"] = None
+    on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
+    terms_hash: TermsHash | None = None
 
     @property
     def title(self) -> Sealed | None:

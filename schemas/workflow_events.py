@@ -22,6 +22,7 @@ from sluicegate.schemas.records import (
     Sealed,
     StepEventKind,
     Tenant,
+    UserSource,
 )
 
 TriggerName = Annotated[str, "what happened, such as support.refund.requested; chooses the workflow"]
@@ -37,6 +38,7 @@ class Trigger(Event, kw_only=True):
     payload: Annotated[Sealed, "what is known about it, as a JSON object, encrypted"]
     tenant: Tenant
     on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
 
 
@@ -63,6 +65,7 @@ class RunStarted(Journal, kw_only=True):
     policy_digest: PolicyDigest
     steps: Annotated[list[str], "names of all steps"]
     on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
 
 

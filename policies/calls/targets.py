@@ -15,18 +15,16 @@ differently, cut off or erased is unknown.
 
 from __future__ import annotations
 
-import base64
-import binascii
 import html
-import json
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import Final
 
 from sluicegate.policies.documents.calls import TargetKind
 from sluicegate.policies.parsing import normal_forms as forms
 from sluicegate.policies.rules.conditions import list_domains
+from sluicegate.schemas.signed_requests import verify_claims
 
 REQUEST_CHARS_MAX: Final = 32_768
 """How many characters of the user's request are searched. Of a longer request, only the end is used."""
@@ -65,7 +63,6 @@ _UNSPACED_BREAKS: Final = r"[\u2013\u2014\u0e00-\u0e7f\u3000-\u9fff\uac00-\ud7af
 """Matches what can touch a target without a space: a dash, Thai, Chinese, Japanese or Korean text, `'s`, `mailto:`."""
 _GROUPED_IBAN: Final = re.compile(r"\b[A-Z]{2}\d\d(?: [A-Z0-9]{4}){2,7}(?: [A-Z0-9]{1,3})?\b")
 """Matches an IBAN in groups of four, such as `DE89 3704 0044 0532 0130 00`."""
-_SIGNATURE_ALGORITHMS: Final = ("EdDSA", "Ed25519")
 
 
 def find_links(text: str) -> Iterator[tuple[str, int, int]]:
@@ -249,38 +246,6 @@ class KnownTargets:
 def open_signed_request(
     token: str, public_keys: Sequence[bytes], agent_id: str, conversation_id: str | None, at_ms: int
 ) -> str:
-    """Return the user's words in a token that a front end has signed; empty if it is not valid here and now.
-
-    The token is a JWT (RFC 7519) signed with Ed25519 (RFC 8037). Its claims are `request`, the agent as `aud`, the
-    conversation's id as `sub`, and `exp`. JWT libraries read the clock, which a step may not.
-    """
-    from cryptography.exceptions import InvalidSignature
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
-
-    message, _, signature = token.rpartition(".")
-    for public_key in public_keys:
-        try:
-            Ed25519PublicKey.from_public_bytes(public_key).verify(_decode_base64(signature), message.encode())
-            header, claims = (json.loads(_decode_base64(part)) for part in message.split("."))
-        except (InvalidSignature, ValueError, binascii.Error, RecursionError):
-            continue
-        if not isinstance(header, Mapping) or not isinstance(claims, Mapping):
-            continue
-        if header.get("alg") not in _SIGNATURE_ALGORITHMS:
-            continue
-        request, audience = claims.get("request"), claims.get("aud")
-        begins_sec, expires_sec = claims.get("nbf", 0), claims.get("exp")
-        is_for_agent = agent_id in (audience if isinstance(audience, list) else [audience])
-        is_current = (
-            isinstance(begins_sec, int | float)
-            and isinstance(expires_sec, int | float)
-            and begins_sec * 1000 <= at_ms < expires_sec * 1000
-        )
-        is_for_conversation = conversation_id is not None and claims.get("sub") == conversation_id
-        if is_for_agent and is_for_conversation and is_current and isinstance(request, str):
-            return request
-    return ""
-
-
-def _decode_base64(text: str) -> bytes:
-    return base64.urlsafe_b64decode(text + "=" * (-len(text) % 4))
+    """Return the user's words in a token that a front end has signed; empty if it is not valid here and now."""
+    request = verify_claims(token, public_keys, agent_id, conversation_id, at_ms).get("request")
+    return request if isinstance(request, str) else ""

@@ -47,11 +47,13 @@ from sluicegate.streams.contract.topics import (
     to_kafka_name,
 )
 from sluicegate.streams.keys.identity import (
+    API_PRINCIPAL,
     RECORD_ID,
     STALE_AFTER_MS,
     SignatureCheck,
     Verifier,
     check_signature,
+    get_countersignature,
     sign_record,
     verify_record,
 )
@@ -351,13 +353,20 @@ class StepContext(Generic[C_co]):
         timer.after_control_offset = self.control.offset if after_command else None
         self.send(TIMER_REQUESTS, self.key, timer, f"{owner}/{self.key}/{timer_id}/{fire_at_ms}")
 
-    def verify_input(self) -> SignatureCheck:
-        """Verify the input's signature. The result names the signer, or says why verification failed."""
+    def verify_input(self, *, needs_countersignature: bool = False) -> SignatureCheck:
+        """Verify the input's signature. The result names the signer, or says why verification failed.
+
+        With ``needs_countersignature``, the agent API must have signed the input too.
+        """
         record = self.record
-        topic = to_kafka_name(self.control.tenant, record.topic)
-        return verify_record(
-            record.headers, topic, record.key, record.value, record.timestamp_ms, self._get_input_verifier
-        )
+        signed = to_kafka_name(self.control.tenant, record.topic), record.key, record.value
+        checked = verify_record(record.headers, *signed, record.timestamp_ms, self._get_input_verifier)
+        if needs_countersignature and checked.code is None:
+            second = check_signature(get_countersignature(record.headers), *signed, self._get_input_verifier)
+            if second.principal is None or second.principal.key_id != API_PRINCIPAL:
+                message = "only the agent API can vouch for this user; leave out `user_source`"
+                return SignatureCheck(None, "bad_signature", message)
+        return checked
 
     def _get_input_verifier(self, key_id: str) -> Verifier | None:
         """Return the verifier that was valid when the input was appended. Gate keys never sign inputs."""

@@ -130,7 +130,7 @@ def remember_denial(ctx: GateContext, intent: Intent, job: JobEntry, event: Reso
     by = None if event is None else person or "desk"
     permits.distrust_scopes(ctx, job.approval.list_offered_targets(), "denied", intent.job_id, by)
     if event is not None and person is not None:
-        identical_calls.record_denial(ctx, intent, event.request_id, person, event.verdicts[-1].reason)
+        identical_calls.record_denial(ctx, intent, job, event.request_id, person, event.verdicts[-1].reason)
     if event is None or person is not None:  # a timeout is nobody's objection
         permits.end_after_denial(ctx, intent, person)
 

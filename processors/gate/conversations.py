@@ -15,7 +15,7 @@ from typing import Final
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.processors.gate.limits import check_envelope, refuse_if_bad_sender
-from sluicegate.processors.gate.permit_store import end_permits, list_conversation_permits
+from sluicegate.processors.gate.permit_store import end_with_conversation
 from sluicegate.processors.gate.state import GateContext, load_job
 from sluicegate.schemas.events import ConversationEnded, Delivery, DeliveryRecorded, UserRequest, UserRequestRecorded
 
@@ -66,5 +66,4 @@ def on_conversation_ended(ctx: GateContext, event: ConversationEnded) -> None:
     """End the permits that cover the rest of a conversation, so that a later one with the same id starts afresh."""
     if not refuse_if_bad_sender(ctx, "", event.agent_id, "conversation"):
         ctx.note("conversation", f"{event.conversation[:NAME_CHARS_MAX]} has ended", None, event.agent_id)
-        permit_ids = list_conversation_permits(ctx, event.conversation)
-        end_permits(ctx, permit_ids, "revoked", by=f"agent/{event.agent_id}", reason="its conversation has ended")
+        end_with_conversation(ctx, event)

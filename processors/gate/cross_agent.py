@@ -33,6 +33,7 @@ from sluicegate.processors.gate.state import (
     mark_in_flight,
     save_job,
 )
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import Compared, Comparison, ComparisonAnswered, Fact, Intent, Reading, SameAction, Share
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import REQUESTS
@@ -53,7 +54,14 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading:
     }
     if reading.action_hash != job.judged.action_hash:
         end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
-    seq = ctx.journal(Compared, **fields, submission_seq=job.submission_seq, reading=reading).seq
+    seq = ctx.journal(
+        Compared,
+        **fields,
+        **copy_user(intent),
+        submission_seq=job.submission_seq,
+        reading=reading,
+        terms_hash=intent.terms_hash,
+    ).seq
     kept = replace(reading, edited=None)  # the job's entry has the edited payload already
     job.pending = PendingJudgement(reading=kept, policy_digest=ctx.control.policy.snapshot_digest, seq=seq)
     job.judged.action_hash = reading.action_hash or ""

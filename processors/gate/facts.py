@@ -43,6 +43,7 @@ from sluicegate.policies.snapshot.subject import (
 )
 from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter
 from sluicegate.schemas.effects import Effect
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import Fact, Intent, Reading
 from sluicegate.schemas.tool_definitions import definition_hash
 
@@ -103,7 +104,10 @@ class ReadingHistory(msgspec.Struct, frozen=True):
 
     def hash_mark(self, intent: Intent, mark: str) -> int:
         """Return the keyed hash under which a conversation keeps one mark."""
-        text = json.dumps([intent.agent_id, _files_entry_name(intent), mark])
+        conversation = _files_entry_name(intent)
+        if mark.startswith(CREATED):  # only this mark allows more, so the others count for every user
+            conversation = get_user(intent).qualify(conversation)
+        text = json.dumps([intent.agent_id, conversation, mark])
         return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
 
     def hash_file_marks(self, intent: Intent, effects: Iterable[Effect]) -> list[int]:

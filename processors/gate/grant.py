@@ -94,6 +94,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         granted_seq=ctx.state.seq + 1,
         control_offset=ctx.control.offset,
         on_behalf_of=intent.on_behalf_of,
+        user_source=intent.user_source,
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
         session=intent.session if by_agent else None,
@@ -122,7 +123,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         may_be_audited=job.sample is not None,
     )
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
-    job.attempt.grant_route = route if intent.call_hash and not by_agent else None
+    job.attempt.grant_route = route if intent.terms_hash and not by_agent else None
     ctx.send(*route, grant_event, grant_id)
 
 

@@ -1,7 +1,7 @@
 """Remember identical calls, so that reviewers see duplicates and a reviewer's denial stands. Pure.
 
-Two jobs are *identical calls* if their intents have the same `call_hash`, which the agent API computes from the topic,
-the arguments and the folders. For example, a reviewer denies a payment in the conversation `chat-1`:
+Two jobs are *identical calls* if their readings have the same `call_hash`, which the gate computes from the topic, the
+arguments and the folder. For example, a reviewer denies a payment in the conversation `chat-1`:
 
     the same payment in chat-1    is denied at once, and nobody is asked
     the same payment in chat-2    is judged as usual; if it goes to a reviewer, the request names the denial
@@ -9,17 +9,23 @@ the arguments and the folders. For example, a reviewer denies a payment in the c
 There are two cases in which the gate cannot simply deny: the agent names no conversation, or it asks for a person
 explicitly. The call then goes to a reviewer, who sees the denial. Neither a permit, emergency access nor the user's
 confirmation can replace that reviewer, and the reviewer's approval lifts the denial.
+
+A denial stands for every end user of its conversation, unless both users are authenticated and differ. Otherwise an
+agent could escape a denial by claiming another user.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import accumulate
 from typing import Final
 
 import msgspec
 
 from sluicegate.processors.gate.state import GateContext, JobEntry, load_job
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import IdenticalCall, Intent, RuleRef
+from sluicegate.schemas.ids import is_in_conversation
 
 DENIED_BEFORE: Final = RuleRef(
     layer="gate",
@@ -33,6 +39,9 @@ CALLS_MAX: Final = 5
 """How many waiting calls, and how many denied ones, a request names."""
 REASON_CHARS_MAX: Final = 500
 _QUEUE: Final = "calls"
+_FOR_ALL: Final = "all"
+_FOR_CLAIMED: Final = "claimed"
+"""A denial is stored once for each group of users for whom it stands: all, the claimed ones, or `user:ID`."""
 
 
 class CallHistory(msgspec.Struct):
@@ -49,39 +58,51 @@ class StandingDenial(msgspec.Struct):
     forget_at_ms: int
 
 
-def get_conversation_id(intent: Intent) -> str:
-    """Return the conversation of a job; empty if its agent names none."""
-    return intent.conversation_id or intent.correlation_id or ""
+def get_conversation(intent: Intent) -> str | None:
+    """Return the conversation of a job, or None if its agent names none. A subagent shares that of its parent."""
+    is_subagent = is_in_conversation(intent.correlation_id, intent.conversation_id)
+    return intent.conversation_id if is_subagent else intent.correlation_id
 
 
-def _history_name(intent: Intent) -> str:
-    return f"call/{intent.call_hash}"
+def _history_name(job: JobEntry) -> str:
+    return f"call/{job.call_hash}"
 
 
-def _denial_name(intent: Intent) -> str:
-    return f"denial/{intent.call_hash}/{get_conversation_id(intent)}"
+def _denial_name(job: JobEntry, conversation: str, users: str) -> str:
+    return f"denial/{job.call_hash}/{conversation} {users}"
+
+
+def _find_denials(ctx: GateContext, intent: Intent, job: JobEntry) -> dict[str, IdenticalCall]:
+    """Return the denials that stand against a job, by the names of their entries.
+
+    A job of `chat-1/helper` can use the permits of `chat-1`, so the denials of `chat-1` stand against it too.
+    """
+    # Few calls have a history, so most jobs need only this one lookup.
+    if not job.call_hash or job.approval.is_by_person or ctx.get(_history_name(job), CallHistory) is None:
+        return {}
+    user = get_user(intent)
+    groups = _FOR_ALL, f"user:{user.id}" if user.is_authenticated else _FOR_CLAIMED
+    conversations = accumulate((intent.correlation_id or "").split("/"), "{}/{}".format)
+    names = (_denial_name(job, conversation, users) for conversation in conversations for users in groups)
+    entries = {name: ctx.get(name, StandingDenial) for name in names}
+    return {name: entry.call for name, entry in entries.items() if entry and entry.forget_at_ms > ctx.at_ms}
 
 
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
-    """Return the denial that stands against a job, or None. None stands against a job that a person has approved."""
-    denial = (
-        ctx.get(_denial_name(intent), StandingDenial)
-        if intent.call_hash is not None and not job.approval.is_by_person
-        else None
-    )
-    return None if denial is None or denial.forget_at_ms <= ctx.at_ms else denial.call
+    """Return a denial that stands against a job, or None. None stands against a job that a person has approved."""
+    return next(iter(_find_denials(ctx, intent, job).values()), None)
 
 
 def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Return whether an earlier denial ends a job without a new question to a reviewer."""
-    return bool(get_conversation_id(intent)) and intent.ask is None and find_denial(ctx, intent, job) is not None
+    return bool(get_conversation(intent)) and intent.ask is None and find_denial(ctx, intent, job) is not None
 
 
 def list_for_reviewer(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
     """Return the identical calls that the reviewer of a job should know of."""
-    if intent.call_hash is None:
+    if not job.call_hash:
         return []
-    others, denial = _list_calls(ctx, intent), find_denial(ctx, intent, job)
+    others, denial = _list_calls(ctx, job), find_denial(ctx, intent, job)
     return others if denial is None or denial in others else [denial, *others]
 
 
@@ -90,16 +111,18 @@ def list_denials(calls: Iterable[IdenticalCall]) -> list[str]:
     return [call.request_id for call in calls if call.outcome == "denied"]
 
 
-def add_request(ctx: GateContext, intent: Intent, request_id: str) -> None:
+def add_request(ctx: GateContext, intent: Intent, job: JobEntry, request_id: str) -> None:
     """Remember a new request."""
-    if intent.call_hash is not None:
+    if job.call_hash:
         own = IdenticalCall(request_id=request_id, job_id=intent.job_id, at_ms=ctx.at_ms)
-        _save_calls(ctx, intent, [*_list_calls(ctx, intent), own])
+        _save_calls(ctx, job, [*_list_calls(ctx, job), own])
 
 
-def record_denial(ctx: GateContext, intent: Intent, request_id: str, by: str, reason: str | None) -> None:
+def record_denial(
+    ctx: GateContext, intent: Intent, job: JobEntry, request_id: str, by: str, reason: str | None
+) -> None:
     """Remember that a person has denied a request."""
-    if intent.call_hash is None:
+    if not job.call_hash:
         return
     denied = IdenticalCall(
         request_id=request_id,
@@ -109,36 +132,38 @@ def record_denial(ctx: GateContext, intent: Intent, request_id: str, by: str, re
         by=by,
         reason=reason and reason[:REASON_CHARS_MAX],
     )
-    _save_calls(ctx, intent, [*(call for call in _list_calls(ctx, intent) if call.request_id != request_id), denied])
-    _put(ctx, _denial_name(intent), StandingDenial(denied, _compute_expiry(ctx)))
+    _save_calls(ctx, job, [*(call for call in _list_calls(ctx, job) if call.request_id != request_id), denied])
+    user, conversation = get_user(intent), get_conversation(intent) or ""
+    for users in (f"user:{user.id}", _FOR_CLAIMED) if user.is_authenticated else (_FOR_ALL,):
+        _put(ctx, _denial_name(job, conversation, users), StandingDenial(denied, _compute_expiry(ctx)))
 
 
 def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """End the denial that stands against a job, if the reviewers who have just approved the job were shown it."""
-    denial = find_denial(ctx, intent, job)
-    if denial is not None and denial.request_id in job.approval.shown_denials:
-        # It expires now instead of being deleted, because `_put` queues only a new entry for deletion.
-        ctx.put(_denial_name(intent), StandingDenial(denial, ctx.at_ms))
+    for name, denial in _find_denials(ctx, intent, job).items():
+        if denial.request_id in job.approval.shown_denials:
+            # It expires now instead of being deleted, because `_put` queues only a new entry for deletion.
+            ctx.put(name, StandingDenial(denial, ctx.at_ms))
 
 
-def _list_calls(ctx: GateContext, intent: Intent) -> list[IdenticalCall]:
+def _list_calls(ctx: GateContext, job: JobEntry) -> list[IdenticalCall]:
     """Return the identical calls that still wait, or were denied within the idempotency window."""
-    history = ctx.get(_history_name(intent), CallHistory)
+    history = ctx.get(_history_name(job), CallHistory)
     window_ms = _compute_expiry(ctx) - ctx.at_ms
 
     def is_current(call: IdenticalCall) -> bool:
         if call.outcome is not None:
             return call.at_ms + window_ms > ctx.at_ms
-        job = load_job(ctx, call.job_id)
-        return job is not None and job.phase == "asked" and job.approval.request_id == call.request_id
+        other = load_job(ctx, call.job_id)
+        return other is not None and other.phase == "asked" and other.approval.request_id == call.request_id
 
     return [] if history is None else [call for call in history.calls if is_current(call)]
 
 
-def _save_calls(ctx: GateContext, intent: Intent, calls: list[IdenticalCall]) -> None:
+def _save_calls(ctx: GateContext, job: JobEntry, calls: list[IdenticalCall]) -> None:
     waiting = [call for call in calls if call.outcome is None][-CALLS_MAX:]
     denied = [call for call in calls if call.outcome is not None][-CALLS_MAX:]
-    _put(ctx, _history_name(intent), CallHistory([*denied, *waiting], _compute_expiry(ctx)))
+    _put(ctx, _history_name(job), CallHistory([*denied, *waiting], _compute_expiry(ctx)))
 
 
 def _put(ctx: GateContext, name: str, entry: CallHistory | StandingDenial) -> None:

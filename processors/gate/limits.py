@@ -46,13 +46,21 @@ Fault = tuple[str, str]
 """A refusal's code and message."""
 
 
-def refuse_if_bad_sender(ctx: GateContext, job_id: str, agent_id: str, subject: str, run_id: str | None = None) -> bool:
+def refuse_if_bad_sender(
+    ctx: GateContext,
+    job_id: str,
+    agent_id: str,
+    subject: str,
+    run_id: str | None = None,
+    *,
+    needs_countersignature: bool = False,
+) -> bool:
     """Refuse an input unless the named agent signed it recently and wrote it under its own key. True if refused.
 
     The refusal names ``run_id`` only if the sender is authenticated. Otherwise anybody could make a step of a workflow
     run fail by sending a bad intent with the run's id.
     """
-    checked = ctx.verify_input()
+    checked = ctx.verify_input(needs_countersignature=needs_countersignature)
     principal = checked.principal
     code, message = checked.code, checked.message
     if code == "stale" and subject == "withdrawal" and agent_id.startswith(WORKFLOW):
@@ -124,9 +132,11 @@ def _check_fields(intent: Intent, tenant: str) -> Fault | None:
         return "malformed", "only workflow steps may set constraints; leave them out"
     if intent.constraints != NO_CONSTRAINTS and not _is_json_object(intent.constraints):
         return "malformed", "the constraints must be a JSON object of at most 4,096 characters; leave them out"
-    for name, pattern in (("runner_id", RUNNER_ID), ("call_hash", "[0-9a-f]{32}"), ("conversation_id", ID)):
+    for name, pattern in (("runner_id", RUNNER_ID), ("terms_hash", "[0-9a-f]{32}"), ("conversation_id", ID)):
         if (value := getattr(intent, name)) is not None and not re.fullmatch(pattern, value):
             return "malformed", f"`{name}` must match `{pattern}`; leave it out"
+    if intent.user_source != "agent" and not intent.on_behalf_of:
+        return "malformed", "an authenticated user needs an id; name the user in `on_behalf_of`"
     if intent.confidence is not None and not 0.0 <= intent.confidence <= 1.0:
         return "malformed", f"confidence `{intent.confidence}` must be between 0 and 1"
     return None

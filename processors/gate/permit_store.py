@@ -20,7 +20,9 @@ import msgspec
 from sluicegate.policies.rules.windows import from_millionths, to_millionths
 from sluicegate.policies.snapshot.reasons import asks_once
 from sluicegate.processors.gate.state import GateContext
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import (
+    ConversationEnded,
     PermitEnd,
     PermitEnded,
     PermitEvent,
@@ -28,6 +30,7 @@ from sluicegate.schemas.events import (
     PermitTerms,
     PermitUsed,
 )
+from sluicegate.schemas.ids import is_in_conversation
 from sluicegate.streams.contract.topics import PERMITS
 
 if TYPE_CHECKING:
@@ -68,8 +71,8 @@ def _entry_name(permit_id: str) -> str:
 
 
 def _hash_conversation(conversation: str) -> str:
-    """Return the text under which the index lists the permits that cover the rest of a conversation."""
-    return "/" + hashlib.sha256(conversation.encode()).hexdigest()
+    """Return the text under which the index lists the permits of a conversation, its parents and subagents."""
+    return "/" + hashlib.sha256(conversation.partition("/")[0].encode()).hexdigest()
 
 
 def load_permit(ctx: GateContext, permit_id: str) -> StoredPermit | None:
@@ -77,10 +80,25 @@ def load_permit(ctx: GateContext, permit_id: str) -> StoredPermit | None:
     return ctx.get(_entry_name(permit_id), StoredPermit)
 
 
-def list_conversation_permits(ctx: GateContext, conversation: str) -> list[str]:
-    """Return the ids of the permits that cover the rest of a conversation."""
+def list_conversation_permits(ctx: GateContext, conversation: str) -> list[PermitGiven]:
+    """Return the permits for one conversation that this conversation or its subagents can use, of all end users."""
     stored = (load_permit(ctx, name) for name in list_permit_ids(ctx, [_hash_conversation(conversation)]))
-    return [permit.given.permit_id for permit in stored if permit and permit.given.conversation == conversation]
+    return [
+        given
+        for given in (permit.given for permit in stored if permit)
+        if is_in_conversation(conversation, given.conversation) or is_in_conversation(given.conversation, conversation)
+    ]
+
+
+def end_with_conversation(ctx: GateContext, event: ConversationEnded) -> None:
+    """End the permits of a conversation that has ended, and those of its subagents."""
+    permit_ids = [
+        given.permit_id
+        for given in list_conversation_permits(ctx, event.conversation)
+        if is_in_conversation(given.conversation, event.conversation)
+        and get_user(given).is_selected_by(event.token_user, event.on_behalf_of)
+    ]
+    end_permits(ctx, permit_ids, "revoked", by=f"agent/{event.agent_id}", reason="its conversation has ended")
 
 
 def find_outside_end(terms: PermitTerms, policy: CompiledPolicy, control: ControlState) -> PermitEnd | None:
@@ -128,7 +146,7 @@ def add_permit(ctx: GateContext, given: PermitGiven) -> None:
     if len(index.by_id) >= PERMITS_MAX:
         first_to_expire = min(index.by_id, key=lambda name: index.by_id[name].until_ms)
     digests = [scope.digest[:_INDEXED_CHARS] for scope in given.chosen_scopes]
-    if given.covers_conversation:
+    if given.is_for_one_conversation:
         digests.append(_hash_conversation(given.conversation or "")[:_INDEXED_CHARS])
     index.by_id[given.permit_id] = _IndexEntry(given.until_ms, digests)
     ctx.put(INDEX_ENTRY, index)

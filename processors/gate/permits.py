@@ -46,7 +46,9 @@ from sluicegate.policies.snapshot.subject import compute_window_share
 from sluicegate.processors.base.context import ExpiringEntry, get_approvers
 from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.gate import permit_store as store
+from sluicegate.processors.gate.identical_calls import get_conversation
 from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer, load_job
+from sluicegate.schemas.end_users import NO_USER, copy_user, get_user
 from sluicegate.schemas.events import (
     Basis,
     Intent,
@@ -164,8 +166,12 @@ def _iter_liftable(policy: CompiledPolicy, reasons: Reasons, scopes: Sequence[Sc
                 yield replace(scope, rules=[rule.key for rule in reason.rules]), limits
 
 
+def _name_prompts(intent: Intent) -> str:
+    return get_user(intent).qualify(f"prompts/{get_conversation(intent)}")
+
+
 def _list_open_prompts(ctx: GateContext, intent: Intent) -> list[str]:
-    prompts = ctx.get(f"prompts/{get_conversation(intent)}", _Prompts)
+    prompts = ctx.get(_name_prompts(intent), _Prompts)
     job_ids = prompts.job_ids if prompts is not None and prompts.forget_at_ms > ctx.at_ms else []
     jobs = ((job_id, load_job(ctx, job_id)) for job_id in job_ids)
     return [job_id for job_id, job in jobs if job and job.phase != "closed" and job.approval.confirmation == "prompted"]
@@ -177,16 +183,10 @@ def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
     Claude Code reports a yes at once, but a no only at the end of its turn. Until then the agent could otherwise go on
     under permits that this no has ended.
     """
-    if (conversation := get_conversation(intent)) is not None:
-        name, job_ids = f"prompts/{conversation}", [*_list_open_prompts(ctx, intent)[-OFFERED_MAX:], intent.job_id]
+    if get_conversation(intent) is not None:
+        name, job_ids = _name_prompts(intent), [*_list_open_prompts(ctx, intent)[-OFFERED_MAX:], intent.job_id]
         prompts = _Prompts(job_ids, ctx.at_ms + DAY_MS)
         ctx.put_expiring(name, prompts, queue="prompts", new=ctx.get(name, _Prompts) is None)
-
-
-def get_conversation(intent: Intent) -> str | None:
-    """Return the conversation for which a job's permit would hold. A subagent shares that of its parent."""
-    is_subagent = is_in_conversation(intent.correlation_id, intent.conversation_id)
-    return intent.conversation_id if is_subagent else intent.correlation_id
 
 
 def _names(permit: store.StoredPermit, scope: Scope) -> bool:
@@ -202,11 +202,18 @@ def _list_barred(ctx: GateContext, intent: Intent) -> list[str]:
     return sorted({person for person in people if person is not None})
 
 
+def covers_user(given: PermitGiven, intent: Intent) -> bool:
+    """Return whether a permit is for a job's end user. One without a user and a conversation is for the whole agent."""
+    is_for_agent = get_user(given) == NO_USER and not given.is_for_one_conversation
+    return is_for_agent or get_user(given) == get_user(intent)
+
+
 def _applies_to(ctx: GateContext, permit: store.StoredPermit, intent: Intent, facts: Mapping[str, FactValue]) -> bool:
-    """Return whether a permit's conversation, tags, givers and budget allow this job. Scopes are not checked here."""
+    """Return whether a permit's user, conversation, tags, givers and budget allow this job, whatever its scopes."""
     given = permit.given
-    is_bound = given.permit.conversation_only or given.covers_conversation
-    if is_bound and not is_in_conversation(intent.correlation_id, given.conversation):
+    if not covers_user(given, intent):
+        return False
+    if given.is_for_one_conversation and not is_in_conversation(intent.correlation_id, given.conversation):
         return False
     if not {*intent.risk_tags} <= {*given.risk_tags}:  # the agent itself says that this job is riskier
         return False
@@ -330,6 +337,7 @@ def _build_terms(ctx: GateContext, intent: Intent, job: JobEntry, lasts: ScopeDu
         "agent_version": ctx.control.get_agent_version(ctx.key),
         "since_control_offset": job.control_offset,
         "conversation": get_conversation(intent) if lasts == "conversation" else intent.correlation_id,
+        **copy_user(intent),
         # The scopes for a time come first, so leaving out the others changes no number.
         "offered_scopes": [scope for scope in job.approval.offer.scopes if scope.lasts in ("time", lasts)],
         "constraints": job.judged.constraints,
@@ -395,12 +403,13 @@ def give_approved_permit(ctx: GateContext, intent: Intent, job: JobEntry, event:
 def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
     """End what earlier approvals have covered in the conversation of a denied job.
 
-    The gate cannot tell which part of a call a person objected to, so all of these permits end.
+    The gate cannot tell which part of a call a person objected to, so all of these permits end. That includes those of
+    other users, if the agent could reach them by claiming another user.
     """
     if (conversation := get_conversation(intent)) is not None:
-        store.end_permits(
-            ctx, store.list_conversation_permits(ctx, conversation), "denied", by=by, job_id=intent.job_id
-        )
+        usable = store.list_conversation_permits(ctx, conversation)
+        ended = [given.permit_id for given in usable if not get_user(given).is_certainly_not(get_user(intent))]
+        store.end_permits(ctx, ended, "denied", by=by, job_id=intent.job_id)
 
 
 def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:

@@ -179,7 +179,6 @@ class _ProbeMaker:
             context=None if call.context is None else self._seal(call.context, "context"),
             session=self._seal(session, "session") if call.request or real.session else None,
             user_can_confirm=False,
-            call_hash=None,
         )
         if call.path:
             return intent

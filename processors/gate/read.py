@@ -30,10 +30,19 @@ from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.rules.features import SHAPE_BINS, TARGET_BITS, hash_shape, hash_target
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.reasons import asks_once, iter_scopes
-from sluicegate.policies.snapshot.subject import NO_SESSION, Findings, accept_session, inspect_payload, merge_tags
+from sluicegate.policies.snapshot.subject import (
+    NO_SESSION,
+    Findings,
+    accept_session,
+    find_place,
+    inspect_payload,
+    merge_tags,
+)
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
+from sluicegate.processors.gate.end_users import matches_signed_user, needs_signed_user_check
 from sluicegate.processors.gate.facts import ReadingHistory, get_read_facts, to_recorded_facts
 from sluicegate.processors.gate.state import GateContext
+from sluicegate.schemas.call_identity import describe_call
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import EditedPayload, Intent, Reading, Resolution, Scope, ScopeDuration, Sealed
@@ -51,6 +60,7 @@ from sluicegate.schemas.payload import (
 )
 from sluicegate.schemas.sealing import AES_256_GCM, Keyring, with_key_id
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.signed_requests import INVALID_USER
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 DIGEST_CHARS: Final = 32
@@ -94,6 +104,10 @@ def open_content(ctx: GateContext, intent: Intent, approval: Resolution | None =
         text, salt = ctx.control.keys.open(intent.payload)
         payload = parse_strict(text)
         session = _open_session(ctx, intent)
+        if needs_signed_user_check(ctx, intent):
+            signed_request = _decrypt_session(ctx, intent).signed_request
+            if not matches_signed_user(ctx, intent, signed_request):
+                return Unreadable("malformed", INVALID_USER)
     except KeyErased:
         return ERASED
     except (SealingError, BadPayload) as error:
@@ -112,13 +126,28 @@ def _open_session(ctx: GateContext, intent: Intent) -> Session:
     action = ctx.control.policy.get_action(intent.topic)
     if intent.session is None or not (action.reads_arguments or action.text_facts or action.trusts_front_end):
         return NO_SESSION
+    return accept_session(ctx.control.policy, intent, _decrypt_session(ctx, intent), ctx.at_ms)
+
+
+def _decrypt_session(ctx: GateContext, intent: Intent) -> Session:
+    if intent.session is None:
+        return NO_SESSION
     try:
-        claimed = from_json(ctx.control.keys.open(intent.session)[0], Session)
+        return from_json(ctx.control.keys.open(intent.session)[0], Session)
     except KeyErased:
         raise
     except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
         return NO_SESSION
-    return accept_session(ctx.control.policy, intent, claimed, ctx.at_ms)
+
+
+def hash_call(ctx: GateContext, content: Content) -> str:
+    """Return the keyed hash that an agent's identical calls share, including those of the runs that it has started."""
+    intent = content.intent
+    action = ctx.control.policy.get_action(intent.topic)
+    folder = find_place(action, content.session).cwd if action.effects or action.text_facts else None
+    # With the agent in the hash, no agent can test a guess about the payload of another one.
+    agent_id = intent.began_by if intent.agent_id.startswith(WORKFLOW) else intent.agent_id
+    return ctx.control.keyed_hash(f"call {agent_id} {describe_call(intent.topic, content.payload, folder)}")
 
 
 def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:

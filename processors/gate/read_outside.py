@@ -11,7 +11,15 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import extract_declared_facts
 from sluicegate.policies.snapshot.tasks import PolicyTask
 from sluicegate.processors.gate.facts import TOO_MANY_MARKS, ReadingHistory, get_history, to_recorded_facts
-from sluicegate.processors.gate.read import ERASED, Content, Unreadable, get_key_id, list_derivable_tags, read_content
+from sluicegate.processors.gate.read import (
+    ERASED,
+    Content,
+    Unreadable,
+    get_key_id,
+    hash_call,
+    list_derivable_tags,
+    read_content,
+)
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.errors import KeyErased, Unread
 from sluicegate.schemas.events import EditedPayload, Fact, Intent, Reading
@@ -47,11 +55,14 @@ def read_within_budget(ctx: GateContext, content: Content) -> Reading | Unreadab
     control = ctx.control
     inline = partial(control.read_sealed, read_content, get_history(ctx), control.keys, content)
     try:
-        return control.read_within_budget(inline, partial(_describe_reading, ctx, content))
+        reading = control.read_within_budget(inline, partial(_describe_reading, ctx, content))
     except KeyErased:
         return ERASED
     except Unread:
-        return _assume_worst(control.policy, content, control.read_sealed(read_numbers, control.policy, content))
+        reading = _assume_worst(control.policy, content, control.read_sealed(read_numbers, control.policy, content))
+    if isinstance(reading, Reading):  # also if it is unread, so that padding a call does not get around its denial
+        reading.call_hash = control.read_sealed(hash_call, ctx, content)
+    return reading
 
 
 def _describe_reading(ctx: GateContext, content: Content) -> PolicyTask[Reading | Unreadable]:

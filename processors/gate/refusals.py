@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.gate.identical_calls import get_conversation_id
+from sluicegate.processors.gate.identical_calls import get_conversation
 from sluicegate.processors.gate.state import GateContext, JobEntry
 from sluicegate.schemas.events import Intent
 
@@ -31,7 +31,7 @@ def record_question(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Record that a job is asked about. Return whether an earlier question, open or refused, keeps it from a model."""
     if not ctx.control.policy.desk.models:
         return False
-    scopes = {"conversation": get_conversation_id(intent), "call": intent.call_hash}
+    scopes = {"conversation": get_conversation(intent), "call": job.call_hash}
     job.review.refusal_names = [f"refusal/{kind}/{value}" for kind, value in scopes.items() if value]
     needs_person = False
     for name, entry in _load(ctx, job):

@@ -77,7 +77,7 @@ def open_request(
         request.conversation_permit = offer.for_conversation
         _add_reading(ctx, request, reading or Reading())
         request.identical_calls = others
-        identical_calls.add_request(ctx, intent, request.request_id)
+        identical_calls.add_request(ctx, intent, job, request.request_id)
         if first_review is not None:
             request.model_id, request.model_rules, request.user_can_confirm = first_review
         draw_probe(ctx, intent, request)
@@ -232,6 +232,7 @@ def build_job_request(
         run_id=intent.run_id,
         plan_hash=intent.plan_hash,
         on_behalf_of=intent.on_behalf_of,
+        user_source=intent.user_source,
         correlation_id=intent.correlation_id,
         facts=facts,
         level=trust.get_level(ctx, intent.topic),

@@ -118,6 +118,7 @@ def decide_on_reading(
 
 def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
     """Store in a job's entry what later steps need of its reading."""
+    job.call_hash = job.call_hash or reading.call_hash
     job.judged.title = reading.title
     job.judged.tags = sorted({*judged_tags(ctx, intent), *reading.tags})
 
@@ -175,6 +176,8 @@ def _journal_decision(
         correlation_id=intent.correlation_id,
         plan_hash=intent.plan_hash,
         on_behalf_of=intent.on_behalf_of,
+        user_source=intent.user_source,
+        terms_hash=intent.terms_hash,
         parents=intent.parents,
         level=computed.level,
         observed=None if observed is None else _to_observed(observed),

@@ -24,6 +24,7 @@ from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
+from sluicegate.schemas.end_users import NO_USER, EndUser, copy_user, get_user
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
@@ -337,6 +338,8 @@ class _KeptWhenClosed(msgspec.Struct, kw_only=True, omit_defaults=True):
     """With ``asks``, what `JobView` says about the whole job. An agent that retries has not read the earlier events."""
     decision_seq: int = msgspec.field(default=0, name="decided")
     outcome: JobOutcome | None = None
+    user: EndUser | None = None
+    """None instead of `NO_USER`, which would take room in every entry."""
     forget_at_ms: int = 0
     review: LaterReview = msgspec.field(default_factory=LaterReview)
 
@@ -346,6 +349,8 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
 
     intent: bytes = b""
     """The encoded intent as it was signed, or as a reviewer has edited it."""
+    call_hash: str = ""
+    """What identical calls have in common, from the first reading of the job. An edit does not change it."""
     control_offset: int = -1
     """The control offset when the job arrived. Only revocations after this offset apply to the job."""
     submitted_under: str = ""
@@ -373,6 +378,7 @@ def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntr
     return JobEntry(
         phase="held",
         job_hash=intent.job_hash,
+        user=get_user(intent) if intent.on_behalf_of else None,
         submission_seq=submission_seq,
         control_offset=ctx.control.offset,
         submitted_under="" if is_policy_newer else ctx.control.policy.snapshot_digest,
@@ -401,6 +407,11 @@ def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: 
 def get_job_state(job: JobEntry) -> JobState:
     """Return the state of a job, as far as the gate knows it."""
     return job.outcome or _OPEN_STATES[job.phase]
+
+
+def is_same_submission(intent: Intent, job: JobEntry) -> bool:
+    """Return whether an intent repeats a known job with its id: it has the same content and the same end user."""
+    return intent.job_hash == job.job_hash and get_user(intent) == (job.user or NO_USER)
 
 
 def journal_repeat(ctx: GateContext, job_id: str, job: JobEntry) -> None:
@@ -491,6 +502,8 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
         job_hash=intent.job_hash,
         until_ms=job.hold_until_ms,
         reading=reading,
+        **copy_user(intent),
+        terms_hash=intent.terms_hash,
         correlation_id=intent.correlation_id,
     )
     is_paused = scope not in (REQUEST_LIMIT_SCOPE, CANCELLATION_SCOPE)
@@ -544,6 +557,7 @@ def close_job(
         request_id=job.approval.id,
         run_id=intent.run_id,
         job_hash=None if job.decision_seq else job.job_hash,
+        **copy_user(intent),
         is_refused=is_refused and not job.attempt.lost,
     )
     mark_closed(ctx, intent, job, outcome)

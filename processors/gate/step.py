@@ -47,6 +47,7 @@ from sluicegate.processors.gate import (
 )
 from sluicegate.processors.gate.ask import remember_denial
 from sluicegate.processors.gate.confirmations import end_unconfirmed, on_confirmation
+from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
 from sluicegate.processors.gate.grant import withdraw_grant
 from sluicegate.processors.gate.limits import (
@@ -70,6 +71,7 @@ from sluicegate.processors.gate.state import (
     create_job,
     decode_intent,
     get_submission_ids,
+    is_same_submission,
     journal_repeat,
     load_job,
     mark_in_flight,
@@ -77,6 +79,7 @@ from sluicegate.processors.gate.state import (
     timer_name,
 )
 from sluicegate.processors.outputs.state import BREACH, DESTROY
+from sluicegate.schemas.end_users import NO_USER, get_user
 from sluicegate.schemas.events import (
     Answer,
     AttemptEnded,
@@ -175,7 +178,10 @@ def _refuse_intent(ctx: GateContext, intent: Intent, code: str, message: str) ->
 
 def on_intent(ctx: GateContext, intent: Intent) -> None:
     """Refuse, hold or judge an intent, or answer a duplicate."""
-    if refuse_if_bad_sender(ctx, intent.job_id, intent.agent_id, "intent", intent.run_id):
+    needs_api = needs_countersignature(intent, ctx.record)
+    if refuse_if_bad_sender(
+        ctx, intent.job_id, intent.agent_id, "intent", intent.run_id, needs_countersignature=needs_api
+    ):
         return
     fault = check_rate_limit(ctx) or check_form(intent, ctx.control)
     content = fault or ctx.control.read_sealed(open_content, ctx, intent, None)
@@ -206,13 +212,15 @@ def _is_harmless_retry(intent: Intent, existing: JobEntry, code: str) -> bool:
     An agent takes a refusal to mean that the job has not run. If the first submission did run, the agent might submit
     the job under a new id, and it would run twice.
     """
-    return code in ("intents_per_min_max", PAYLOAD_ERASED) and existing.job_hash == intent.job_hash
+    return code in ("intents_per_min_max", PAYLOAD_ERASED) and is_same_submission(intent, existing)
 
 
 def _handle_duplicate(ctx: GateContext, intent: Intent, existing: JobEntry) -> None:
     """Handle a reused job id: the same content gets the same answer, different content is an incident."""
-    if existing.job_hash != intent.job_hash:
-        _refuse_intent(ctx, intent, "id_reused", f"job id `{intent.job_id}` was used for other content; use a new id")
+    if not is_same_submission(intent, existing):
+        # The answer must not tell whether another user's job has this content.
+        other = "other content" if get_user(intent) == (existing.user or NO_USER) else "another user"
+        _refuse_intent(ctx, intent, "id_reused", f"job id `{intent.job_id}` was used for {other}; use a new id")
         return
     journal_repeat(ctx, intent.job_id, existing)
 
@@ -228,6 +236,8 @@ def on_withdrawal(ctx: GateContext, event: Withdrawal) -> None:
     if refuse_if_bad_sender(ctx, event.job_id, event.agent_id, "withdrawal"):
         return
     job = load_job(ctx, event.job_id)
+    if job is not None and event.token_user not in (None, (job.user or NO_USER).token_user):
+        job = None  # the agent API cannot check this for a job that it has not read yet
     if job is None or job.phase in _TOO_LATE_REASONS:
         detail = UNKNOWN_JOB if job is None else _TOO_LATE_REASONS[job.phase]
         ctx.journal(NotWithdrawn, job_id=event.job_id, agent_id=event.agent_id, reason=detail)

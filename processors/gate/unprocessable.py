@@ -21,6 +21,7 @@ from sluicegate.processors.gate.state import (
     JobEntry,
     close_job,
     decode_intent,
+    is_same_submission,
     journal_repeat,
     load_job,
     save_job,
@@ -43,7 +44,7 @@ def on_unprocessable(ctx: GateContext, event: ev.Event | None, code: str, messag
     subject = dict(ctx.record.headers).get("ce_subject", b"").decode("utf-8", errors="replace")
     job_id = subject[:NAME_CHARS_MAX] if intent is None else intent.job_id
     known = load_job(ctx, job_id) if is_from_agent and code != MALFORMED else None
-    if known is not None and (event is None or (intent is not None and intent.job_hash == known.job_hash)):
+    if known is not None and (event is None or (intent is not None and is_same_submission(intent, known))):
         journal_repeat(ctx, job_id, known)  # an agent takes a refusal to mean that the job has not run
     else:
         ctx.refuse(

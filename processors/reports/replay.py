@@ -309,8 +309,7 @@ class LogReplay:
             elif isinstance(source, CorrectionForwarded):
                 past_answers.follow_finding(gate, source.job_id, source.finding)
             elif isinstance(source, ConversationEnded):
-                ended = permit_store.list_conversation_permits(gate, source.conversation)
-                permit_store.end_permits(gate, ended, "revoked")
+                permit_store.end_with_conversation(gate, source)
 
     def _on_job_event(self, gate: DryGate, event: SubmissionEvent) -> None:
         key = event.agent_id, event.job_id
@@ -358,8 +357,9 @@ class LogReplay:
         content, reading, effects = _read_again(gate, intent, event)
         # No policy changes what a reviewer has denied, so the log says whether such a denial ends this job.
         was_denied_before = event.rules == [identical_calls.DENIED_BEFORE]
+        job.entry.call_hash = reading.call_hash
         if identical_calls.is_denied_at_once(gate, intent, job.entry):
-            intent = replace(intent, call_hash=None)
+            job.entry.call_hash, reading = "", replace(reading, call_hash="")
         # Each agent is replayed alone, so facts about the jobs of others are those of the real decision.
         supplied = [fact for fact in event.facts if fact.name in policy.get_cross_agent_facts(intent.topic)]
         level = self._get_level(policy, event)
@@ -459,6 +459,7 @@ def _read_again(gate: DryGate, intent: Intent, event: ReadingEvent) -> _ReadAgai
         return _ReadAgain(ERASED, gate.adopt_reading(intent, recorded))
     except UnknownFiles:
         return _ReadAgain(UNKNOWN_FILES, gate.adopt_reading(intent, recorded))
+    reading.call_hash = recorded.call_hash
     past_answers.adopt_retry_key(gate, reading, recorded)
     past_answers.adopt_recorded_digests(reading, recorded)
     return _ReadAgain(content, reading, effects)

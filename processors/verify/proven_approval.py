@@ -42,12 +42,13 @@ from sluicegate.policies.snapshot.reasons import (
 from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.gate.identical_calls import list_denials
 from sluicegate.processors.gate.permit_store import StoredPermit
-from sluicegate.processors.gate.permits import compute_share
+from sluicegate.processors.gate.permits import compute_share, covers_user
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.proven_model import find_approving_answer, find_sign_off
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, is_in_conversation
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
@@ -485,7 +486,10 @@ class ApprovalChecker:
             return False
         if not self._is_within_limits(judged, given):
             return False
-        is_for_conversation = given.covers_conversation or given.is_from_user
+        source = self._records.find_request(given.permit_id) or given
+        if get_user(source) != get_user(given) or not covers_user(given, judged.intent):
+            return False
+        is_for_conversation = given.is_for_one_conversation or given.is_from_user
         if is_for_conversation and not is_in_conversation(judged.intent.correlation_id, given.conversation):
             return False
         if given.is_from_user:
@@ -626,6 +630,8 @@ def _find_request_fault(
         return "is about another job"
     if (request.agent_owner, request.on_behalf_of) != (control.get_agent_owner(intent.agent_id), intent.on_behalf_of):
         return "does not name the people whose own job this is"
+    if request.user_source != intent.user_source:
+        return "does not say who has named its end user"
     request_keys = [rule.key for rule in request.rules]
     unmet_keys = {rule.key for rule in unmet}
     known_rules = {rule.key: rule for rule in (*reasons.rules, *decision.rules)}

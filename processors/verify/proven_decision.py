@@ -31,6 +31,7 @@ from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
 from sluicegate.processors.gate.judge import add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import Decision, Intent, RuleRef
 from sluicegate.schemas.tool_definitions import definition_hash
 
@@ -54,6 +55,8 @@ def recompute_decision(
     action = policy.get_action(intent.topic)
     if (decision.topic, decision.pool) != (intent.topic, action.pool):
         return "its topic or pool is not that of the intent"
+    if get_user(decision) != get_user(intent):
+        return "its end user is not that of the intent"
     tags = set(merge_tags(action, intent.risk_tags))
     recorded_tags = set(decision.risk_tags)
     if not tags <= recorded_tags:
@@ -166,7 +169,7 @@ def _policy_gives_decision(
     """Return whether the policy gives the recorded decision, rules, reason and constraints for ``subject``."""
     if is_denied_before(decision):
         # The earlier denial belongs to another job, so this job's proof does not have it. `verify` checks it.
-        return decision.decision == "DENY" and intent.call_hash is not None
+        return decision.decision == "DENY" and bool(intent.correlation_id) and intent.ask is None
     judgement, rules = add_requested_approval(intent, policy.judge(subject))
     expected = judgement.decision
     if expected == "ALLOW" and decision.constraints != "{}":  # An earlier approval has added its constraints.

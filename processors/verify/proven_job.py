@@ -18,10 +18,11 @@ from functools import reduce
 from typing import Any, Final
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.tree.index import INDEXED_TOPICS
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.processors.verify.proven_approval import (
@@ -44,7 +45,13 @@ from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.topics import COMMANDS, OUTPUTS
-from sluicegate.streams.keys.identity import STALE_AFTER_MS, Ed25519Verifier, get_signed_ms
+from sluicegate.streams.keys.identity import (
+    API_PRINCIPAL,
+    STALE_AFTER_MS,
+    Ed25519Verifier,
+    get_countersignature,
+    get_signed_ms,
+)
 from sluicegate.streams.views.jobs import JobView, apply
 from sluicegate.text.safe_text import escape_line
 
@@ -273,6 +280,7 @@ class JobChecker:
                     "that the facts were in the payload; a proof with --payload shows that, unless it was erased"
                 )
             self._report_sender(record, intent, control)
+            self._check_user(record, intent)
             if decision.submitted_hash and edit is not None:
                 self._check_edit(decision.job_hash, edit)
 
@@ -331,6 +339,18 @@ class JobChecker:
             self._report.not_proven.append("that the agent signed the intent: it shares its key with the gate")
         else:
             self._report.not_proven.append("that the agent signed the intent: its key then is not in this proof")
+
+    def _check_user(self, record: Record, intent: ev.Intent) -> None:
+        """Check that the agent API has signed an intent whose end user it is said to have authenticated."""
+        if intent.user_source == "agent":
+            return
+        name = f"the end user {intent.on_behalf_of}"
+        if not needs_countersignature(intent, record):
+            self._report.not_proven.append(f"that {name} was authenticated; `verify` shows that")
+        elif self._records.is_signed_by(replace(record, headers=get_countersignature(record.headers)), API_PRINCIPAL):
+            self._report.checked.append(f"the agent API has signed that it authenticated {name}")
+        else:
+            self._fail(f"{name} counts as authenticated, but the agent API has not signed the intent")
 
     def _check_verdict(self, accepted: ev.VerdictAccepted) -> None:
         """Check that a counted verdict is the one that its reviewer signed, and that it may count."""

@@ -48,6 +48,11 @@ class RecordedReading:
         self.used_findings = False
         """Whether a finding of that earlier version was taken as recorded."""
 
+    @property
+    def call_hash(self) -> str:
+        """The recorded hash that identical calls share."""
+        return self._reading.call_hash
+
     def _iter_events(self, cls: type[E]) -> Iterator[E]:
         return (event for event in self._events if isinstance(event, cls))
 

@@ -23,10 +23,11 @@ from sluicegate.processors.base.context import STEP_KILLED, STEP_KILLED_AGAIN
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
-from sluicegate.processors.gate import probe_draws
-from sluicegate.processors.gate.state import CANCELLATION_SCOPE
+from sluicegate.processors.gate import probe_draws, read
+from sluicegate.processors.gate.state import CANCELLATION_SCOPE, GateContext
 from sluicegate.processors.verify.local_time import RecordedHours
 from sluicegate.processors.verify.overruled import OverruledControl
+from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD, RecordedReading
 from sluicegate.processors.verify.report import Assumption
 from sluicegate.schemas.errors import KeyWithheld, Unread
 from sluicegate.schemas.events import (
@@ -102,6 +103,7 @@ class ReplayControl(Control):
                 eligibility.match_aliases: self._match_aliases,
                 logins.can_open_names: self._can_open_names,
             }
+        self.substitutes = {**self.substitutes, read.hash_call: self._hash_call}
         self.accepts_signature = False
         """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
 
@@ -190,6 +192,15 @@ class ReplayControl(Control):
             return epoch.number, probability, recorded.drawn
         # A step that lacks the epoch's key records epoch 0 and always draws. No other record is accepted here.
         return 0, Decimal(1), True
+
+    def _hash_call(self, ctx: GateContext, content: read.Content) -> str:
+        """As `read.hash_call`. Every job has this hash, so a missing key must not excuse the rest of its step."""
+        if content.payload is ERASED_PAYLOAD:
+            return RecordedReading(self._events).call_hash
+        if not self._masters:
+            self.assumed.add("call_hash")
+            return RecordedReading(self._events).call_hash
+        return read.hash_call(ctx, content)
 
     def _match_aliases(self, ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
         if person not in ctx.control.desk.accounts:

@@ -21,6 +21,7 @@ from sluicegate.policies.workflows.results import RunValues
 from sluicegate.policies.workflows.run import Run
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorState, StepContext
 from sluicegate.schemas.errors import BadPayload, InvariantBroken, KeyErased, SealingError
+from sluicegate.schemas.events import UserSource
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import Sealed
@@ -52,6 +53,7 @@ class RunStart(msgspec.Struct, kw_only=True):
     agent_id: str
     at_ms: int
     on_behalf_of: str | None = None
+    user_source: UserSource = "agent"
     correlation_id: str | None = None
 
 

@@ -50,6 +50,7 @@ from sluicegate.processors.workflows.state import (
     open_json,
     result_name,
 )
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import (
     AttemptEnded,
     Closed,
@@ -66,6 +67,7 @@ from sluicegate.schemas.events import (
     Trigger,
 )
 from sluicegate.streams.contract.topics import RESOLUTIONS, RUNS, TRIGGERS, WORKFLOW_REPLIES, WORKFLOWS_TIMERS
+from sluicegate.streams.keys.identity import SignatureCheck
 
 RUN_ID_CHARS_MAX: Final = 64
 """The longest run id. It is short because the ids of the run's jobs begin with it."""
@@ -91,7 +93,7 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
         _refuse(ctx, event, *fault)
         return
     loaded = load_run(ctx)
-    if loaded is not None and loaded.start.trigger == event.payload:
+    if loaded is not None and loaded.start.trigger == event.payload and get_user(loaded.start) == get_user(event):
         ctx.note("trigger", "repeated: the run has already begun")
         return
     if ctx.state.begun:
@@ -107,6 +109,7 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
         agent_id=event.agent_id,
         at_ms=ctx.at_ms,
         on_behalf_of=event.on_behalf_of,
+        user_source=event.user_source,
         correlation_id=event.correlation_id,
     )
     definition = load_definition(start.documents, name)
@@ -121,6 +124,7 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
         policy_digest=policy.snapshot_digest,
         steps=list(definition.steps),
         on_behalf_of=event.on_behalf_of,
+        user_source=event.user_source,
         correlation_id=event.correlation_id,
     )
     ctx.state.begun = True
@@ -136,9 +140,14 @@ def _build_state_machine(loaded: LoadedRun) -> RunStateMachine:
     return loaded.ctx.control.read_sealed(RunStateMachine, loaded.definition, loaded.run, loaded.values.build_names)
 
 
+def _verify_input(ctx: RunContext, event: Trigger | RunCommand) -> SignatureCheck:
+    """Verify an input's signatures. A run's jobs inherit its user, so only the agent API may vouch for that user."""
+    return ctx.verify_input(needs_countersignature=isinstance(event, Trigger) and get_user(event).is_authenticated)
+
+
 def _check_signer(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
     """Return (code, message) if a trigger is not signed by its agent, is misrouted, or its agent is paused."""
-    checked = ctx.verify_input()
+    checked = _verify_input(ctx, event)
     principal = checked.principal
     if checked.code is not None:
         return checked.code, checked.message
@@ -249,7 +258,7 @@ def _apply_command(machine: RunStateMachine, event: RunCommand, reason: str) -> 
 
 
 def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: str) -> None:
-    checked = ctx.verify_input()
+    checked = _verify_input(ctx, event)
     ctx.refuse(
         agent_id=event.agent_id if isinstance(event, Trigger) else "",
         subject="trigger" if isinstance(event, Trigger) else "command",
@@ -417,7 +426,12 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
 def on_unprocessable(ctx: RunContext, event: Event | None, code: str, message: str) -> None:
     """Refuse an input that becomes a dead letter, and cancel its run, which might otherwise go on or wait forever."""
     loaded = load_run(ctx) if code in BUG_CODES else None
-    if loaded is not None and isinstance(event, Trigger) and loaded.start.trigger == event.payload:
+    if (
+        loaded is not None
+        and isinstance(event, Trigger)
+        and loaded.start.trigger == event.payload
+        and get_user(loaded.start) == get_user(event)
+    ):
         ctx.note("trigger", "repeated: the run has already begun")
         return
     ctx.refuse(subject="input", code=code, message=message)

@@ -64,7 +64,7 @@ class JobOptions(TypedDict, total=False):
         confidence: How sure the agent is, from 0 to 1.
         risk_tags: Tags to add to those that the policy sets.
         correlation_id: The run or conversation that the job belongs to.
-        on_behalf_of: The user for whom the agent acts.
+        on_behalf_of: The user for whom the agent acts. The user of the token, or of a signed request, takes precedence.
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
         session: `request`, `signed_request`, `workspace`, `more_folders` and `cwd`. `conversation` sets it for
@@ -127,8 +127,10 @@ def _never_run(_: Any) -> NoReturn:
     raise AssertionError("this life runs nothing")
 
 
-def _build_conversation_end(conversation_id: str) -> JobRequest:
-    return JobRequest("POST", "/v1/conversations/end", {"correlation_id": conversation_id})
+def _build_conversation_end(conversation_id: str, on_behalf_of: str | None) -> JobRequest:
+    return JobRequest(
+        "POST", "/v1/conversations/end", {"correlation_id": conversation_id, "on_behalf_of": on_behalf_of}
+    )
 
 
 def _parse_status(body: dict[str, Any]) -> Status:
@@ -465,11 +467,12 @@ class Client(_Operations[Status, Any]):
         """
         return self._send(_TOOLS_REQUEST)
 
-    def end_conversation(self, conversation_id: str) -> list[str]:
+    def end_conversation(self, conversation_id: str, *, on_behalf_of: str | None = None) -> list[str]:
         """End a conversation that will not be resumed: withdraw its jobs that have not started, and end its permits.
 
         Args:
             conversation_id: The id that you gave to `conversation`, or as `correlation_id`.
+            on_behalf_of: The user for whom it ends. By default it ends for all users that your token reaches.
 
         Returns:
             The ids of the jobs that were withdrawn.
@@ -478,7 +481,7 @@ class Client(_Operations[Status, Any]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return list(self._send(_build_conversation_end(conversation_id))["withdrawn"])
+        return list(self._send(_build_conversation_end(conversation_id, on_behalf_of))["withdrawn"])
 
     def close(self) -> None:
         """Close the connections. Jobs stay as they are."""
@@ -532,9 +535,9 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
         """As `Client.tools`."""
         return await self._send(_TOOLS_REQUEST)
 
-    async def end_conversation(self, conversation_id: str) -> list[str]:
+    async def end_conversation(self, conversation_id: str, *, on_behalf_of: str | None = None) -> list[str]:
         """As `Client.end_conversation`."""
-        return list((await self._send(_build_conversation_end(conversation_id)))["withdrawn"])
+        return list((await self._send(_build_conversation_end(conversation_id, on_behalf_of)))["withdrawn"])
 
     async def aclose(self) -> None:
         """Close the connections of this event loop; those of another loop close when it ends. Jobs stay as they are."""

@@ -30,13 +30,15 @@ from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from sluicegate.adapters.conversations import get_conversation_id, select_folders
+from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_folders
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
 from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 
 CALLS_PATH: Final = "/v1/calls"
+CALL_TERMS: Final = ("on_behalf_of", "risk_tags", "confidence", "question", "user_can_confirm", "tool_definition")
+"""The fields of a submission that must be equal for identical calls to join."""
 POLL_SEC_MAX: Final = 50.0
 TYPES_CHARS_MAX: Final = 60_000
 RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
@@ -152,11 +154,13 @@ def find_and_obtain_permission(
     lookup: CallLookup, claim: str, submission: dict[str, Any], budget: WaitBudget
 ) -> Lifecycle:
     """Ask the agent API for the job of a call, and go on as `obtain_permission` does."""
+    session = add_conversation(submission).get("session") or {}
     params = {
+        **{name: submission[name] for name in CALL_TERMS if name in submission},
         "topic": submission["topic"],
         "payload": encode_arguments(submission["payload"])[0],
         "correlation_id": get_conversation_id(submission),
-        "session": select_folders(submission),
+        "session": {name: value for name, value in session.items() if name != "request"},
         "call_id": lookup.call_id,
         "prefix": lookup.prefix,
     }

@@ -55,6 +55,7 @@ class PermitStatus(msgspec.Struct, frozen=True, kw_only=True):
     job_id: str
     topic: str
     conversation: str | None
+    on_behalf_of: str | None
     scopes: tuple[ShownScope, ...]
     permit: Permit
     given_by: tuple[str, ...]
@@ -118,7 +119,17 @@ def list_permits(
     ]
 
 
-_COPIED_FIELDS: Final = ("permit_id", "agent_id", "job_id", "topic", "conversation", "permit", "at_ms", "until_ms")
+_COPIED_FIELDS: Final = (
+    "permit_id",
+    "agent_id",
+    "job_id",
+    "topic",
+    "conversation",
+    "on_behalf_of",
+    "permit",
+    "at_ms",
+    "until_ms",
+)
 
 
 def _get_end_ms(view: PermitView, state: str) -> int | None:

@@ -74,22 +74,26 @@ class TokenChange(NamedTuple):
     expires_at_ms: int | None = None
     keeps_others: bool = False
     revokes: str | None = None
+    user: str | None = None
 
     def send(self, client: Operator, agent: str) -> str:
         """Send the command, and return its id."""
         return client.set_token(
-            agent, self.digest, self.expires_at_ms, keeps_others=self.keeps_others, revokes=self.revokes
+            agent, self.digest, self.expires_at_ms, keeps_others=self.keeps_others, revokes=self.revokes, user=self.user
         )
 
     def to_line(self) -> str:
         """Return the change as a line of a file in `api/waiting`."""
-        return f"{self.digest or ''} {self.expires_at_ms or ''} {'keep' * self.keeps_others} {self.revokes or ''}\n"
+        fields = self.digest, self.expires_at_ms, "keep" * self.keeps_others, self.revokes, self.user
+        return " ".join(str(field or "") for field in fields) + "\n"
 
     @staticmethod
     def parse(line: str) -> TokenChange:
         """Read a line of `to_line`. Empty fields at its end may be missing."""
-        digest, expires_at_ms, keeps_others, revokes, *_ = f"{line}   ".split(" ")
-        return TokenChange(digest or None, int(expires_at_ms or 0) or None, bool(keeps_others), revokes or None)
+        digest, expires_at_ms, keeps_others, revokes, user, *_ = f"{line}    ".split(" ")
+        return TokenChange(
+            digest or None, int(expires_at_ms or 0) or None, bool(keeps_others), revokes or None, user or None
+        )
 
 
 def change_tokens(
@@ -99,7 +103,7 @@ def change_tokens(
     if is_kafka_down(settings):
         load_agent_signer(settings, agent)  # also checks that the name is safe as a file name
         path = settings.run_dir / "api" / "waiting" / agent
-        earlier = _read_waiting(path) if change.keeps_others and path.exists() else []
+        earlier = _read_waiting(path) if (change.keeps_others or change.user) and path.exists() else []
         write_private(path, "".join(one.to_line() for one in (*earlier, change)).encode())
         return None
     # Otherwise a revocation that still waits would later end the new token too.

@@ -25,7 +25,8 @@ from sluicegate.admin.tokens import resolve_api_url
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls
 from sluicegate.api.catalogue import Catalogue, get_catalogue
-from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
+from sluicegate.api.end_users import find_oidc_user
+from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined, current_token_user
 from sluicegate.api.jobs.backend import Backend
 from sluicegate.api.reading import AgentReading
 from sluicegate.schemas.errors import BadInput
@@ -150,28 +151,37 @@ class Callers:
         """The URL of `/mcp`, which is the audience of OIDC tokens. A request's `Host` must not choose it."""
         return f"{resolve_api_url(self._backend.settings).rstrip('/')}/mcp"
 
-    async def _find_agent(self, control: ControlState, catalogue: Catalogue, token: str) -> str:
+    async def _find_agent(self, control: ControlState, catalogue: Catalogue, token: str) -> tuple[str, str]:
+        """Return the agent of a token and its end user, which may be empty. Raises Declined."""
         if (agent_id := control.tokens.get(digest := token_sha256(token))) is not None:
             if control.token_terms[digest].has_expired(wall_clock.now_ms()):
                 raise Declined("wrong_token", f"the token has expired; `sluicegate agents token {agent_id}` renews it")
-            return agent_id
+            return agent_id, control.token_terms[digest].user or ""
         oidc = catalogue.policy.token_issuer
         if oidc is None or token.count(".") != 2:  # a JWT has three parts
             advice = "send `Authorization: Bearer TOKEN`; `sluicegate agents token NAME` makes a new one"
             raise Declined("wrong_token", f"the token is missing, wrong or revoked; {advice}")
-        subject = await self._oidc_tokens.read_subject(oidc, token, self.resource)
+        claims = await self._oidc_tokens.read_claims(oidc, token, self.resource)
+        subject = value if isinstance(value := claims.get(oidc.subject_claim), str) else ""
         if subject not in catalogue.policy.agents_by_subject:
             advice = "add it to the `subjects` of an agent in agents.yaml"
             raise Declined("unknown_agent", f"no agent has the `{oidc.subject_claim}` `{subject[:255]}`; {advice}")
-        return catalogue.policy.agents_by_subject[subject]
+        agent_id = catalogue.policy.agents_by_subject[subject]
+        return agent_id, find_oidc_user(claims, agent_id)
 
     async def identify(self, authorization: str) -> tuple[Caller, Catalogue]:
-        """Return the agent of an `Authorization` header, and the active policy. Raises Declined, Unavailable."""
+        """Return the agent of an `Authorization` header, and the active policy. Raises Declined, Unavailable.
+
+        From then on, the current task sees only the jobs of the token's end user.
+        """
         control = await self._backend.get_control()
         scheme, _, token = authorization.partition(" ")
         assert control.active is not None, "the agent API's control waits for a policy"
         catalogue = get_catalogue(control.active.documents, control.active.parts)
-        agent_id = await self._find_agent(control, catalogue, token.strip() if scheme.lower() == "bearer" else "")
+        agent_id, user_id = await self._find_agent(
+            control, catalogue, token.strip() if scheme.lower() == "bearer" else ""
+        )
+        current_token_user.set(user_id)
         if agent_id not in catalogue.policy.agents:
             advice = f"run `sluicegate agents add {agent_id} --owner PERSON`, which says if a sign-off is missing"
             raise Declined("unknown_agent", f"agent `{agent_id}` is not in the active policy; {advice}")

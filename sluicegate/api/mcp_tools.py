@@ -18,11 +18,12 @@ import logging
 import re
 import secrets
 import time
+from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field, fields, replace
 from functools import partial
 from importlib.metadata import version
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 import mcp_types
@@ -45,7 +46,7 @@ from sluicegate.adapters.mcp.results import STRUCTURED, fit_to_schema, make_erro
 from sluicegate.api.calls.lifecycle import Calls, Series
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, Declined
 from sluicegate.api.jobs.job import TrackedJob
-from sluicegate.api.models import JobStatus, Tool
+from sluicegate.api.models import CallTerms, JobStatus, Tool
 from sluicegate.api.operations import RequestContext
 from sluicegate.api.problems import explain_error
 from sluicegate.api.status import REDACTED, get_error_type
@@ -76,11 +77,28 @@ _CANCELLED: Final = "The client has cancelled this call. To learn whether it has
 logging.getLogger("mcp").setLevel(logging.WARNING)  # else each request leaves lines in the log
 
 
+class _RequestKey(NamedTuple):
+    """What a cancellation names. Each client counts its JSON-RPC ids itself, so an id alone says little."""
+
+    token_id: str
+    header: str | None
+    request_id: Any
+    conversation_id: str | None
+    """The conversation in `_meta`. Most clients cannot repeat it in a cancellation."""
+
+    def may_mean(self, request: _RequestKey) -> bool:
+        """Return whether a cancellation with this key can be about a request."""
+        if self.conversation_id is None:
+            return self == request._replace(conversation_id=None)
+        is_same_id = (self.token_id, self.request_id) == (request.token_id, request.request_id)
+        return is_same_id and self.conversation_id == (request.conversation_id or request.header)
+
+
 @dataclass(eq=False)
 class _ToolRequest:
-    """One `tools/call`. ``key`` is its token's id and its JSON-RPC id. ``job_id`` is empty until it has a job."""
+    """One `tools/call`. ``job_id`` is empty until it has a job."""
 
-    key: tuple[str, Any]
+    key: _RequestKey
     claim: str = field(default_factory=lambda: secrets.token_hex(16))
     job_id: str = ""
     waits_for_person: bool = False
@@ -92,10 +110,10 @@ class _Clients:
 
     def __init__(self) -> None:
         self.open: set[_ToolRequest] = set()
-        self.answered = TTLCache[tuple[str, Any], tuple[str, str]](ANSWERED_MAX, LATE_CANCELLATION_SEC)
+        self.answered = TTLCache[_RequestKey, tuple[str, str]](ANSWERED_MAX, LATE_CANCELLATION_SEC)
         """The job id and the claim of the requests that have just ended. The id is empty if nothing is left to
         cancel."""
-        self.cancelled_early = TTLCache[tuple[str, Any], bool](ANSWERED_MAX, LATE_CANCELLATION_SEC)
+        self.cancelled_early = TTLCache[_RequestKey, bool](ANSWERED_MAX, LATE_CANCELLATION_SEC)
         """The requests whose cancellation has overtaken them. Each of the two has its own connection."""
         self.patience = Patience()
         self.served_since_ms = wall_clock.now_ms()
@@ -119,7 +137,9 @@ class ToolServer:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Run the request as an ASGI application."""
         if self._message.get("method") == "notifications/cancelled":
-            self._cancel_request(get_object(self._message, "params").get("requestId"))
+            params = get_object(self._message, "params")
+            if is_id(params.get("requestId")):
+                self._cancel_request(self._build_key(params["requestId"], get_object(params, "_meta")))
         server = Server[Any](
             "sluicegate", version=_VERSION, on_list_tools=self._list_tools, on_call_tool=self._call_tool
         )
@@ -127,22 +147,33 @@ class ToolServer:
         async with manager.run():
             await manager.handle_request(scope, receive, send)
 
-    def _cancel_request(self, request_id: Any) -> None:
-        """Cancel the token's requests with this JSON-RPC id: those that are open, have just ended, or arrive soon."""
-        key = self._ctx.token_id, request_id
-        open_work = [request.work for request in self._clients.open if request.key == key and request.work]
-        for work in open_work:
-            work.cancel()
-        if open_work or not is_id(request_id):
-            return
-        if (answered := self._clients.answered.pop(key, None)) is None:
-            self._clients.cancelled_early[key] = True
-            self._ctx.calls.run_in_background(self._cancel_orphans())
-        elif answered[0]:
-            self._ctx.calls.run_in_background(self._ctx.calls.cancel(*answered))
+    def _build_key(self, request_id: Any, meta: Mapping[str, Any]) -> _RequestKey:
+        header = get_conversation_id({CONVERSATION_KEY: self._ctx.headers.get(CONVERSATION_HEADER)})
+        return _RequestKey(self._ctx.token_id, header, request_id, get_conversation_id(meta))
 
-    async def _cancel_orphans(self) -> None:
-        """Cancel the jobs whose requests may have been open at an instance that has died.
+    def _find_conversation(self, key: _RequestKey) -> str:
+        return key.conversation_id or key.header or self._ctx.conversations.find_for_token(key.token_id)
+
+    def _cancel_request(self, cancellation: _RequestKey) -> None:
+        """Cancel the request that a cancellation names, whether it is open, has just ended, or arrives soon."""
+        clients, calls = self._clients, self._ctx.calls
+        open_requests = [request for request in clients.open if cancellation.may_mean(request.key)]
+        keys = {request.key for request in open_requests} or {*filter(cancellation.may_mean, clients.answered)}
+        if len(keys) > 1:
+            return  # these are requests of several conversations, and nothing says which one is meant
+        for request in open_requests:
+            if request.work is not None:
+                request.work.cancel()
+        if not keys:
+            clients.cancelled_early[cancellation] = True
+            calls.run_in_background(self._cancel_orphans(cancellation))
+        elif not open_requests:
+            job_id, claim = clients.answered.pop(keys.pop(), ("", ""))
+            if job_id:
+                calls.run_in_background(calls.cancel(job_id, claim))
+
+    async def _cancel_orphans(self, cancellation: _RequestKey) -> None:
+        """Cancel a conversation's jobs whose requests may have been open at an instance that has died.
 
         Only that instance knew which JSON-RPC id belongs to which job. A job that is withdrawn by mistake can be
         submitted again, while one that runs by mistake cannot be undone.
@@ -151,8 +182,8 @@ class ToolServer:
         if (oldest_ms := wall_clock.now_ms() - ORPHAN_MS_MAX) > clients.served_since_ms:
             return
         await ctx.jobs.wait_for_index()
-        for job in ctx.jobs.list_open(_PREFIX):
-            is_orphan = oldest_ms < job.submitted_at_ms < clients.served_since_ms
+        for job in ctx.jobs.list_open_in(self._find_conversation(cancellation)):
+            is_orphan = job.job_id.startswith(_PREFIX) and oldest_ms < job.submitted_at_ms < clients.served_since_ms
             if is_orphan and job.runner is None and job.job_id not in clients.taken_over:
                 await ctx.calls.cancel(job.job_id, "")
 
@@ -180,8 +211,9 @@ class ToolServer:
         """Answer a call. The work is a task of its own, so that another HTTP request can cancel it."""
         if params.name != RESULT_TOOL and params.name not in self._tools:
             raise MCPError(mcp_types.INVALID_PARAMS, f"there is no tool `{params.name[:100]}`; list the tools again")
-        request = _ToolRequest((self._ctx.token_id, context.request_id))
-        if self._clients.cancelled_early.pop(request.key, False):
+        request = _ToolRequest(self._build_key(context.request_id, params.meta or {}))
+        early = next((key for key in self._clients.cancelled_early if key.may_mean(request.key)), None)
+        if early is not None and self._clients.cancelled_early.pop(early, False):
             return _to_result(make_error_result(_CANCELLED))
         request.work = work = asyncio.create_task(self._answer(request, context, params))
         self._clients.open.add(request)
@@ -233,14 +265,14 @@ class ToolServer:
     ) -> None:
         """Give a request its job, for which it then counts as waiting until ``stack`` closes."""
         ctx, arguments = self._ctx, params.arguments or {}
-        meta = {CONVERSATION_KEY: ctx.headers.get(CONVERSATION_HEADER), **(params.meta or {})}
         await ctx.jobs.wait_for_index()
-        conversation_id = get_conversation_id(meta) or ctx.conversations.find_for_token(ctx.token_id)
+        conversation_id = self._find_conversation(request.key)
         payload = await ctx.prepare_payload(topic, arguments)
         call_hash = ctx.hash_call(topic, arguments, Session())
-        call_id = get_call_id(meta)
-        series = Series(ctx.name_series(_PREFIX, topic, call_hash, conversation_id, call_id), is_one_call=bool(call_id))
-        submit = partial(ctx.submit, claim=request.claim, call_hash=call_hash, correlation_id=conversation_id)
+        call_id, terms_hash = get_call_id(params.meta or {}), ctx.hash_terms(topic, CallTerms())
+        name = ctx.name_series(_PREFIX, topic, call_hash, conversation_id, terms_hash, call_id)
+        series = Series(name, terms_hash, is_one_call=bool(call_id))
+        submit = partial(ctx.submit, claim=request.claim, terms_hash=terms_hash, correlation_id=conversation_id)
 
         async def submit_job(job_id: str) -> TrackedJob:
             request.job_id = job_id

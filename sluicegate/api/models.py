@@ -41,7 +41,7 @@ class SessionFields(Model):
     """All that the user has written in this conversation; its last 16 kB count. A target that it names is known. If
     you leave it out, the last one that you gave with this `correlation_id` counts."""
     signed_request: str = ""
-    """The same as a JWT that a front end has signed for the conversation in `correlation_id`."""
+    """The same as a JWT that a front end has signed for the conversation in `correlation_id`. It can name the user."""
     workspace: str | None = None
     """The folder that the agent was set up to work in."""
     cwd: str | None = None
@@ -68,7 +68,24 @@ class Start(Wait):
     the call needs a folder that is now missing."""
 
 
-class Submission(Start):
+class CallTerms(Model):
+    """What affects the decision about a call besides its arguments. Calls join only if all of this is equal."""
+
+    tool_definition: dict[str, Any] | None = None
+    """The tool as its MCP server lists it now. If the policy has recorded another definition, a person decides."""
+    question: Annotated[str, Field(min_length=1, max_length=2_000)] | None = None
+    """Ask a person to approve the job even if the policy does not, with this question."""
+    confidence: Annotated[float, Field(ge=0, le=1)] | None = None
+    """How sure the agent is, from 0 to 1. It can only make the gate stricter."""
+    risk_tags: Annotated[list[Annotated[str, Field(pattern=AGENT_TAG)]], Field(max_length=32)] = []
+    """Tags to add to those that the policy gives the topic."""
+    on_behalf_of: Id | None = None
+    """The user for whom the agent acts. The user of your token, or of a signed request, takes precedence."""
+    user_can_confirm: bool = False
+    """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
+
+
+class Submission(CallTerms, Start):
     """What the agent wants to do."""
 
     topic: Annotated[str, Field(min_length=1, max_length=200, examples=["job.report.read"])]
@@ -77,32 +94,20 @@ class Submission(Start):
     """Its arguments, any JSON. They are encrypted in the log."""
     payload_types: Any = None
     """Any JSON that says which types the payload's values have in your language. It comes back with the permission."""
-    tool_definition: dict[str, Any] | None = None
-    """The tool as its MCP server lists it now. If the policy has recorded another definition, a person decides."""
     job_id: Annotated[str, Field(pattern=JOB_ID)] | None = None
     """Your own id for the job, or one from `POST /v1/calls`. With the same id, topic, payload and tags you get the same
     job, so it is safe to repeat the request. Without an id, a call joins an identical call of its conversation as
     `POST /v1/calls` describes, and a call without a `correlation_id` is always a new job."""
-    question: Annotated[str, Field(min_length=1, max_length=2_000)] | None = None
-    """Ask a person to approve the job even if the policy does not, with this question."""
     context: Any = None
     """Any JSON that helps a reviewer decide. It is shown as the agent's own words."""
-    confidence: Annotated[float, Field(ge=0, le=1)] | None = None
-    """How sure the agent is, from 0 to 1. It can only make the gate stricter."""
-    risk_tags: Annotated[list[Annotated[str, Field(pattern=AGENT_TAG)]], Field(max_length=32)] = []
-    """Tags to add to those that the policy gives the topic."""
     correlation_id: Id | None = None
     """The run or conversation that the job belongs to. A reviewer's denial stands for identical calls in it."""
-    on_behalf_of: Id | None = None
-    """The user for whom the agent acts."""
     session: SessionFields | None = None
     """What the user has asked for, and the workspace. The model must not be able to write these."""
-    user_can_confirm: bool = False
-    """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
 
 
-class CallLookup(Model):
-    """A tool call whose job is to be found."""
+class CallLookup(CallTerms):
+    """A tool call whose job is to be found. Give each field the value with which you will submit the call."""
 
     topic: Annotated[str, Field(min_length=1, max_length=200, examples=["job.report.read"])]
     """The kind of action."""
@@ -112,7 +117,7 @@ class CallLookup(Model):
     """The conversation. All calls with one token that name none form a conversation, until it is idle for 30
     minutes."""
     session: SessionFields | None = None
-    """The folders in which the call runs."""
+    """The folders in which the call runs, and the signed request if that names the user."""
     call_id: Id | None = None
     """An id that the model's host gave the call, if there is one. Calls with different ids are separate jobs."""
     prefix: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,139}$")] = "call-"
@@ -144,6 +149,8 @@ class ConversationEnd(Model):
 
     correlation_id: Id
     """The id of the conversation."""
+    on_behalf_of: Id | None = None
+    """If your token has no user, and several users have this id for a conversation: the one for whom it ends."""
 
 
 class Withdrawn(Model):

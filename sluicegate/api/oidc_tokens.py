@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 import time
+from collections.abc import Mapping
 from typing import Any, Final
 
 import jwt
@@ -36,13 +37,13 @@ class OidcTokens:
         self._issuer, self._keys = "", KeySet([])
         self._fetched_at = self._asked_at = -math.inf
 
-    async def read_subject(self, oidc: TokenIssuerEntry, token: str, resource: str) -> str:
-        """Verify a token, and return its subject, which may be empty. ``resource`` is our URL. Raises Declined."""
+    async def read_claims(self, oidc: TokenIssuerEntry, token: str, resource: str) -> Mapping[str, Any]:
+        """Verify a token, and return its claims. ``resource`` is our URL. Raises Declined."""
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
             audiences = [oidc.audience] if oidc.audience else [resource, resource.removesuffix("/mcp")]
             keys = await self._get_keys(oidc.issuer, key_id)
-            claims = verify_token(token, keys, oidc.issuer, audiences, leeway_sec=0)
+            return verify_token(token, keys, oidc.issuer, audiences, leeway_sec=0)
         except jwt.ExpiredSignatureError:
             raise Declined("wrong_token", "the token has expired; get a new one from the provider") from None
         except jwt.InvalidAudienceError:
@@ -50,8 +51,6 @@ class OidcTokens:
             raise Declined("wrong_token", f"the token is for another audience; ask for `{audience}`") from None
         except (jwt.PyJWTError, ValueError, TypeError) as error:
             raise Declined("wrong_token", f"this is no valid token of `{oidc.issuer}`: {str(error)[:100]}") from None
-        subject = claims.get(oidc.subject_claim)
-        return subject if isinstance(subject, str) else ""
 
     def _are_keys_current(self, issuer: str) -> bool:
         return issuer == self._issuer and time.monotonic() < self._fetched_at + KEYS_SEC_MAX

@@ -8,7 +8,7 @@ import secrets
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -19,11 +19,13 @@ from sluicegate.adapters.tools import hash_conversation_id
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call
+from sluicegate.api.end_users import choose_user, get_token_user
+from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import (
     WAIT_SEC_MAX,
     CallLookup,
+    CallTerms,
     Cancellation,
     ConversationEnd,
     FoundJob,
@@ -54,14 +56,16 @@ from sluicegate.policies.output.loggable import (
 )
 from sluicegate.policies.parsing.work import Budget, OverBudget
 from sluicegate.policies.snapshot.tasks import shorten_output, shorten_payload
+from sluicegate.schemas.end_users import EndUser
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ConversationEnded
 from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
+from sluicegate.streams.contract import wall_clock
 
-FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm")
 MODEL_EXTRA_SEC: Final = 10.0
 """How much longer than its `wait_sec` a call waits for a model. Our clients give up on a response after 15 s more."""
 PAYLOAD_TYPES_KEY: Final = "payload_types"
@@ -78,6 +82,7 @@ class RequestContext:
 
     ``logged_bytes`` is how much of the request has gone to the log, if that may be less than all of it.
     ``agent_has_copy`` says that the caller will never ask for an output that passed review.
+    ``user`` is the end user of the token, until an operation has read another one from its request.
     """
 
     jobs: AgentJobs
@@ -92,6 +97,7 @@ class RequestContext:
     headers: Mapping[str, str]
     logged_bytes: int | None = None
     agent_has_copy: bool = False
+    user: EndUser = field(default_factory=get_token_user)
 
     async def build_status(
         self, job: TrackedJob, permission: Permission | None = None, *, claim: str = "", has_parts: bool = False
@@ -110,13 +116,21 @@ class RequestContext:
 
     @property
     def token_id(self) -> str:
-        """What tells the request's token from the agent's others. A provider's tokens change, so they count as one."""
+        """What tells the request's token from the agent's others. All OIDC tokens of one user count as one."""
         token = self.headers.get("authorization", "").partition(" ")[2].strip()
-        return "oidc" if token.count(".") == 2 else token_sha256(token)[:TOKEN_ID_CHARS]
+        return token_sha256(f"oidc {self.user.token_user}" if token.count(".") == 2 else token)[:TOKEN_ID_CHARS]
 
     def hash_call(self, topic: str, arguments: Any, session: Session) -> str:
         """Return the hash that identical calls have in common."""
         return self.calls.hash_call(topic, arguments, self.catalogue.select_needed(topic, session, ()))
+
+    def hash_terms(self, topic: str, terms: CallTerms) -> str:
+        """Return the hash of what identical calls must also have in common to join, including their end user."""
+        recorded = self.catalogue.policy.get_action(topic).tool_definition
+        current = None if terms.tool_definition is None else definition_text(terms.tool_definition)
+        changed_tool = None if recorded in (None, current) else current
+        stated = sorted({*terms.risk_tags}), terms.confidence, terms.question, terms.user_can_confirm
+        return self.jobs.hash_privately(json.dumps([self.user, changed_tool, *stated]))
 
     def name_series(self, prefix: str, topic: str, call_hash: str, conversation_id: str, *more: Any) -> str:
         """Name a series as `Calls.name_series` does. Observe mode changes nothing, so its calls never join another."""
@@ -128,13 +142,15 @@ class RequestContext:
         """Remember what the user has written in a conversation, if any action of the policy reads that."""
         if self.catalogue.reads_requests:
             with suppress(Unavailable):  # another instance will not know it, which can only make a call wait
-                await self.conversations.set_request(conversation_id, text)
+                await self.conversations.set_request(self.user, conversation_id, text)
 
     async def add_request(self, topic: str, session: Session, conversation_id: str | None) -> Session:
         """Return a session with the user's request, if the topic needs one and the conversation has one."""
         if session.request or not conversation_id or not self.catalogue.keeps_request(topic):
             return session
-        return msgspec.structs.replace(session, request=await self.conversations.get_request(conversation_id))
+        return msgspec.structs.replace(
+            session, request=await self.conversations.get_request(self.user, conversation_id)
+        )
 
     async def prepare_payload(self, topic: str, payload: Any) -> LoggableValue:
         """Convert a payload to its form in the log. A worker reads it from there, so a worker's is not shortened."""
@@ -164,7 +180,7 @@ class RequestContext:
         options["session"] = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
         if context is not None:
             context = json.loads((await self.jobs.run_in_thread(make_loggable, context)).content)
-        options["context"] = context
+        options["context"], options["user"] = context, self.user
         return await self.jobs.submit(job_id, topic, payload.content, version, self.traceparent, **options)
 
 
@@ -178,7 +194,11 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     options, notes = {name: getattr(params, name) for name in FORWARDED_FIELDS}, {}
     options["claim"] = claim = params.claim or secrets.token_hex(16)
     options["session"] = session = _to_session(params.session)
-    options["call_hash"] = call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
+    # A run that is resumed repeats its submission, and its signed request may have expired meanwhile.
+    is_resumed = session.signed_request and (await ctx.jobs.read_in_turn(ctx.job_id)).job_hash
+    ctx.user = choose_user(ctx.catalogue.policy, ctx.jobs.agent_id, params, None if is_resumed else wall_clock.now_ms())
+    options["terms_hash"] = terms_hash = ctx.hash_terms(params.topic, params)
+    call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
     if params.tool_definition is not None:
         current = definition_text(params.tool_definition)
@@ -199,13 +219,23 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
             job_id, params.topic, payload, context, ask=params.question, is_reserved=is_reserved, **options
         )
 
+    async def require_same_terms() -> None:
+        if is_in_series(ctx.job_id, call_hash) and (await ctx.jobs.read_in_turn(ctx.job_id)).has_other_terms(
+            terms_hash
+        ):
+            advice = "give `/v1/calls` the user, risk tags, confidence and question with which you submit the call"
+            raise Declined("id_reused", f"job `{ctx.job_id}` was submitted with other fields; {advice}")
+
+    await require_same_terms()
     target: Series | str = ctx.job_id
     if params.job_id is None and params.correlation_id is not None:
-        target = _name_series(ctx, CALL_PREFIX, params.topic, call_hash, params.correlation_id, session, None)
+        target = Series(_name_series(ctx, CALL_PREFIX, params, call_hash, params.correlation_id, None), terms_hash)
     elif params.claim is None or not is_in_series(ctx.job_id, call_hash):
         await submit(ctx.job_id)
+        await require_same_terms()  # again, because another caller may have submitted this id at the same time
         return await _take_permission(ctx, params, claim, payload)
     async with ctx.calls.join_or_submit(target, claim, submit) as ctx.job_id:
+        await require_same_terms()
         return await _take_permission(ctx, params, claim, payload)
 
 
@@ -216,16 +246,14 @@ def _to_session(fields: SessionFields | None) -> Session:
 def _name_series(
     ctx: RequestContext,
     prefix: str,
-    topic: str,
+    params: Submission | CallLookup,
     call_hash: str,
     conversation_id: str,
-    session: Session,
     call_id: str | None,
-) -> Series:
+) -> str:
+    topic, session = params.topic, _to_session(params.session)
     workspace = ctx.catalogue.select_needed(topic, session, ()).workspace  # a grant holds only for its folders
-    return Series(
-        ctx.name_series(prefix, topic, call_hash, conversation_id, workspace, call_id), is_one_call=call_id is not None
-    )
+    return ctx.name_series(prefix, topic, call_hash, conversation_id, ctx.hash_terms(topic, params), workspace, call_id)
 
 
 async def find_job(ctx: RequestContext, params: CallLookup) -> FoundJob:
@@ -239,11 +267,14 @@ async def find_job(ctx: RequestContext, params: CallLookup) -> FoundJob:
     call at any time, and a request whose answer was lost is always safe to repeat.
     """
     session = _to_session(params.session)
+    ctx.user = choose_user(ctx.catalogue.policy, ctx.jobs.agent_id, params, wall_clock.now_ms())
     payload = await ctx.prepare_payload(params.topic, params.payload)
     ctx.logged_bytes = 0
     call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
     conversation_id = params.correlation_id or ctx.conversations.find_for_token(ctx.token_id)
-    series = _name_series(ctx, params.prefix, params.topic, call_hash, conversation_id, session, params.call_id)
+    name = _name_series(ctx, params.prefix, params, call_hash, conversation_id, params.call_id)
+    # If a caller states its terms only in the submission, its retry must still find that job, or the tool runs twice.
+    series = Series(name, terms_hash=None, is_one_call=params.call_id is not None)
     job_id = await ctx.calls.choose_job_id(series)
     exists = bool((await ctx.jobs.read_in_turn(job_id)).job_hash)
     return FoundJob(job_id=job_id, correlation_id=conversation_id, exists=exists)
@@ -252,7 +283,7 @@ async def find_job(ctx: RequestContext, params: CallLookup) -> FoundJob:
 async def _find_duplicate(ctx: RequestContext, params: Submission, payload: LoggableValue) -> TrackedJob | None:
     """Find the job that already runs this call: a hook and a proxy that see one action send the same claim."""
     job = None if params.claim is None else ctx.jobs.find_by_claim(params.claim)
-    if job is None or job.state != "running" or job.grant is None:
+    if job is None or job.state != "running" or job.grant is None or job.user != ctx.user:
         return None
     has_folders = partial(ctx.catalogue.has_same_folders, params.topic, _to_session(params.session))
     if not await ctx.jobs.is_for(job, Call(params.topic, has_folders=has_folders)):
@@ -409,11 +440,15 @@ async def end_conversation(ctx: RequestContext, params: ConversationEnd) -> With
     """
     # The framework adapters put a hash of the framework's own id into the log.
     names = params.correlation_id, hash_conversation_id(params.correlation_id)
+    token_user, user_id = ctx.user.token_user, ctx.user.id or params.on_behalf_of
     for name in names:
-        event = ConversationEnded(agent_id=ctx.jobs.agent_id, conversation=name)
+        event = ConversationEnded(
+            agent_id=ctx.jobs.agent_id, conversation=name, token_user=token_user, on_behalf_of=user_id
+        )
         await ctx.jobs.notify_gate(event, derive_id("conversation-ended", name, secrets.token_hex()))
-    job_ids = [job_id for name in names for job_id in ctx.jobs.index.list_open_in(ctx.jobs.agent_id, name)]
-    return Withdrawn(withdrawn=await ctx.calls.withdraw_all(map(ctx.jobs.get_job, job_ids)))
+    open_jobs = (job for name in names for job in ctx.jobs.list_open_in(name))
+    own_jobs = [job for job in open_jobs if job.user is not None and job.user.is_selected_by(token_user, user_id)]
+    return Withdrawn(withdrawn=await ctx.calls.withdraw_all(own_jobs))
 
 
 async def answer_reviewer(ctx: RequestContext, params: Reply) -> JobStatus:

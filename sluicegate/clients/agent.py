@@ -126,7 +126,7 @@ class Agent(SigningClient):
             context: Any JSON that helps a reviewer to decide.
             ask: A question that requests a person's approval even if the policy does not.
             correlation_id: The conversation or task that the job belongs to.
-            on_behalf_of: The user for whom the agent acts.
+            on_behalf_of: The user for whom the agent acts. A user in the session's signed request takes precedence.
             parents: The ids of the jobs that led to this one.
             run_id: The workflow run that the job belongs to.
             plan_hash: The hash of the plan that the job is a part of.

@@ -281,6 +281,7 @@ class Operator(SigningClient):
         *,
         keeps_others: bool = False,
         revokes: str | None = None,
+        user: str | None = None,
     ) -> str:
         """Give an agent a token for the agent API, or revoke tokens.
 
@@ -290,6 +291,7 @@ class Operator(SigningClient):
             expires_at_ms: When it stops working, in milliseconds since the epoch; None for never.
             keeps_others: Whether the agent's other tokens stay valid.
             revokes: With ``keeps_others``: the id of one token that ends, which is the first 12 digits of its hash.
+            user: The end user for whom the new token is issued. With a user, other users' tokens always stay valid.
 
         Returns:
             The id of the command.
@@ -307,6 +309,7 @@ class Operator(SigningClient):
             expires_at_ms=expires_at_ms,
             keeps_others=keeps_others,
             revokes=revokes,
+            user=user,
         )
         self._write(COMMANDS, scope, event, command_id)
         return command_id

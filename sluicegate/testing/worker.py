@@ -132,6 +132,7 @@ class Worker:
             attempt=grant.attempt,
             agent_id=grant.agent_id,
             on_behalf_of=grant.on_behalf_of,
+            user_source=grant.user_source,
             tool_hash=grant.tool_hash,
             progress=lambda note: self._send_progress(attempt, str(note)),
             stopping=attempt.stopping,

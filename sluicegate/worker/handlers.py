@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from sluicegate.grants.decision import Refuse, Start, WorkerControl
+from sluicegate.schemas.end_users import EndUser, get_user
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.schemas.events import Grant
 from sluicegate.worker.handler.call import CallMessage, Handler
@@ -115,11 +116,13 @@ class Handlers:
         matches = (index for index, entry in enumerate(self._registered) if entry.pattern.fullmatch(topic))
         return next(matches, None)
 
-    def get_conversation(self, grant: Grant | None) -> tuple[int, str, str] | None:
+    def get_conversation(self, grant: Grant | None) -> tuple[int, str, EndUser, str] | None:
         """Return what the jobs that must run one after another have in common, or None if this job need not."""
         if grant is None or grant.correlation_id is None or (index := self.find(grant.topic)) is None:
             return None
-        return None if self._registered[index].keep_state_sec is None else (index, grant.agent_id, grant.correlation_id)
+        if self._registered[index].keep_state_sec is None:
+            return None
+        return index, grant.agent_id, get_user(grant), grant.correlation_id
 
     def has_large_outputs(self, index: int) -> bool:
         """Return whether a handler may return more than a Kafka record holds."""
@@ -184,8 +187,8 @@ class Handlers:
         if idle_sec_max is None or conversation_id is None:
             return create(call_message)
         # A process may remember credentials, so a job never gets one that has seen other credentials than its own.
-        conversation = index, call_message.agent_id, conversation_id
-        key = ProcessKey(conversation, (call_message.on_behalf_of, start.limits.credential_set))
+        conversation = index, call_message.agent_id, get_user(call_message), conversation_id
+        key = ProcessKey(conversation, start.limits.credential_set)
         job = StartedJob(control_offset, call_message.agent_id, call_message.topic, tuple(tags), call_message.job_id)
         return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note), job)
 

@@ -596,6 +596,7 @@ class Worker:
             attempt=grant.attempt,
             agent_id=grant.agent_id,
             on_behalf_of=grant.on_behalf_of,
+            user_source=grant.user_source,
             tool_hash=grant.tool_hash,
             credentials=self._handlers.get_credentials(start),
             output_bytes_max=self._choose_output_bytes_max(handler_index, grant),

@@ -27,7 +27,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.files.names import NAME
+from sluicegate.files.names import ID, NAME
 from sluicegate.schemas.codec import MAGIC, Codec, from_json
 from sluicegate.schemas.errors import BadInput, InvariantBroken
 from sluicegate.schemas.events import (
@@ -298,18 +298,19 @@ class ControlFold:
         ended = [
             digest
             for digest in own
-            if not event.keeps_others
+            if (not event.keeps_others and event.user in (None, state.token_terms[digest].user))
             or digest[:TOKEN_ID_CHARS] == event.revokes
             or state.token_terms[digest].has_expired(record.timestamp_ms)
         ]
         tokens, terms = dict(state.tokens), dict(state.token_terms)
         for digest in ended:
             del tokens[digest], terms[digest]
+        has_bad_user = event.user is not None and not re.fullmatch(ID, event.user)
         faults = {
             "wrong_signer": not can_issue_command(record, event),
             "repeated": is_duplicate_command(state, event),
             "misrouted": record.key != event.scope.encode(),
-            "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id),
+            "bad_scope": kind != "agent" or not re.fullmatch(NAME, agent_id) or has_bad_user,
             "token_used": event.token_sha256 in tokens,
             "too_many_tokens": event.token_sha256 is not None and len(own) - len(ended) >= TOKENS_MAX,
         }
@@ -320,7 +321,7 @@ class ControlFold:
             return _refuse(state, event.command_id, code)
         if event.token_sha256 is not None:
             tokens[event.token_sha256] = agent_id
-            terms[event.token_sha256] = TokenTerms(event.by, record.timestamp_ms, event.expires_at_ms)
+            terms[event.token_sha256] = TokenTerms(event.by, record.timestamp_ms, event.expires_at_ms, event.user)
         return _accept(
             state,
             event.command_id,

@@ -117,6 +117,8 @@ class TokenTerms(msgspec.Struct, frozen=True, array_like=True):
     by: str
     issued_at_ms: int
     expires_at_ms: int | None
+    user: str | None = None
+    """The end user for whom the token was issued."""
 
     def has_expired(self, now_ms: int) -> bool:
         """Return whether the token no longer works at this time."""

@@ -29,6 +29,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.contract.engine import Headers
 from sluicegate.streams.contract.log_format import FORMAT_HEADER, get_format_stamp
@@ -38,6 +39,10 @@ KEY_ID: Final = "sg_key_id"
 ISSUED_AT: Final = "sg_issued_at_ms"
 SIGNATURE: Final = "sg_signature"
 RECORD_ID: Final = "ce_id"
+API_KEY_ID: Final = "sg_api_key_id"
+API_SIGNATURE: Final = "sg_api_signature"
+"""The second signature of an agent's record, with which the agent API says that it has authenticated the end user."""
+API_PRINCIPAL: Final = f"pool/{AGENT_POOL}"
 STALE_AFTER_MS: Final = 24 * 60 * 60 * 1000
 """Maximum time between issue and append; older records are refused."""
 AHEAD_MAX_MS: Final = 5 * 60 * 1000
@@ -198,6 +203,21 @@ def sign_record(signer: Signer, topic: str, record_id: str, issued_at_ms: int, k
         (SIGNATURE, signature),
         *([(FORMAT_HEADER, get_format_stamp())] if topic.endswith(SNAPSHOTS) else ()),
     )
+
+
+def countersign(signer: Signer, headers: Headers, topic: str, key: bytes, value: bytes) -> Headers:
+    """Return the headers of a signed record with the agent API's signature added. ``topic`` is the Kafka name."""
+    record_id = dict(headers)[RECORD_ID].decode()
+    message = build_signed_message(topic, signer.key_id, record_id, get_signed_ms(headers), key, value)
+    return (*headers, (API_KEY_ID, signer.key_id.encode()), (API_SIGNATURE, signer.sign(message)))
+
+
+def get_countersignature(headers: Headers) -> Headers:
+    """Return headers in which the agent API's signature takes the place of the first one; empty if there is none."""
+    values = dict(headers)
+    if API_SIGNATURE not in values:
+        return ()
+    return tuple((values | {KEY_ID: values.get(API_KEY_ID) or b"", SIGNATURE: values[API_SIGNATURE] or b""}).items())
 
 
 class SignatureCheck(msgspec.Struct, frozen=True):

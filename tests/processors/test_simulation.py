@@ -14,6 +14,7 @@ from sluicegate.processors.desk import step as desk
 from sluicegate.processors.gate import step as gate
 from sluicegate.processors.outputs import untaken
 from sluicegate.schemas.events import RequestErased
+from tests.support.simulation.end_users import check_end_users
 from tests.support.simulation.evidence import check_evidence
 from tests.support.simulation.run import Simulation, check_seed, choose_setup, simulate
 
@@ -29,6 +30,7 @@ def test_the_invariants_hold(seed: int) -> None:
     """Nothing runs without a grant, everything ends, nobody approves their own job, and agents are told the truth."""
     check_seed(seed)
     check_evidence(seed)
+    check_end_users(seed)
 
 
 @pytest.mark.campaign
@@ -38,6 +40,7 @@ def test_the_invariants_hold_for_many_seeds(first_seed: int) -> None:
     for seed in range(first_seed, first_seed + SEEDS_PER_TEST):
         check_seed(seed)
         check_evidence(seed)
+        check_end_users(seed)
 
 
 def test_a_history_always_gives_the_same_log() -> None:

@@ -103,7 +103,7 @@ def test_the_api_index_never_calls_a_job_unknown(world: World, tmp_path: Path, d
         with pytest.raises(DamagedState):
             index.get_entries("deployer", "j")
         assert (index.resume("log", SPANS), list_copies(tmp_path)) == ({PLACE: 0}, ["t.sqlite.damaged"])
-        for lookup in (index.get_entries, index.find_last_started, index.list_open, index.find_started_by):
+        for lookup in (index.get_entries, index.find_last_started, index.list_open, index.list_started_by):
             with pytest.raises(DamagedState):
                 lookup("deployer", "j")
 

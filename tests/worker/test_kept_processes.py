@@ -108,3 +108,12 @@ def test_a_stop_ends_the_idle_processes_that_have_run_a_job_in_its_scope(
     handlers.end_stopped_processes(ControlState(offset=8, stops=(Stop("c1", scope, offset, 0, "operator/o", None),)))
     until(lambda: idle.process.is_closed == ends)
     assert run(handlers, conversation, 2) == ([[2], True] if ends else [[1, 1, 2], False])
+
+
+def test_each_end_user_has_their_own_process(handlers: Handlers) -> None:
+    """An agent that only claims to act for Ann does not get the process of the authenticated Ann."""
+    answers = []
+    for number, (user, source) in enumerate([("ann", "token"), ("bob", "token"), ("ann", "agent"), ("ann", "token")]):
+        message = make_call_message(number, on_behalf_of=user, user_source=source)
+        answers.append(finish(handlers.create_process(0, message, Start(number, {}), print, "room"))[0])
+    assert answers == [[0], [1], [2], [0, 3]]

@@ -131,7 +131,7 @@ export class Client {
   /** End a job that has not started. Throws `too_late` if it has. */
   withdraw(jobId: string): Promise<Status>;
   /** End a conversation that will not be resumed. Withdraws its jobs that have not started, and gives their ids. */
-  endConversation(id: string): Promise<string[]>;
+  endConversation(id: string, options?: { onBehalfOf?: string }): Promise<string[]>;
   /** Report the user's answer to the `user_question` of a job; null if they could not be asked. Then `resume`. */
   confirm(jobId: string, isConfirmed: boolean | null): Promise<Status>;
   /** Answer the `reviewer_question` of a job. */

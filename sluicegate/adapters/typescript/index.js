@@ -16,6 +16,8 @@ const TIMER_MS_MAX = 2 ** 31 - 1; // a longer timer fires at once
 const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
 const OPEN_CALLS_MAX = 100; // how many calls that have not ended keep their objects in this process
 const ENFORCED_BY_API = ["max_runtime_sec", "max_output_bytes"];
+// Identical calls join only if these fields are equal too.
+const CALL_TERMS = ["on_behalf_of", "risk_tags", "confidence", "question", "user_can_confirm", "tool_definition"];
 const BAD_ARGUMENT_CODES = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
 const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 
@@ -70,14 +72,15 @@ export class Client {
     const { correlation_id, session } = { ...conversations.getStore(), ...fields };
     if (jobId || !correlation_id) return runJob(jobId || crypto.randomUUID());
     // In a conversation, the agent API says whether this call joins an identical one.
-    const call = { topic, payload: described(payload ?? {}, []), correlation_id, session: foldersOf(session) };
+    const terms = Object.fromEntries(CALL_TERMS.map((name) => [name, fields?.[name]]));
+    const call = { ...terms, topic, payload: described(payload ?? {}, []), correlation_id, session: { ...session, request: undefined } };
     const findAndRun = async () => runJob((await this.#send("POST", "/v1/calls", call, options)).job_id);
     // After `id_reused`, the caller of the job that was found has cancelled it just now.
     return findAndRun().catch((error) => (error?.code === "id_reused" ? findAndRun() : Promise.reject(error)));
   }
 
-  async endConversation(id) {
-    return (await this.#send("POST", "/v1/conversations/end", { correlation_id: id })).withdrawn;
+  async endConversation(id, { onBehalfOf } = {}) {
+    return (await this.#send("POST", "/v1/conversations/end", { correlation_id: id, on_behalf_of: onBehalfOf })).withdrawn;
   }
 
   resume(jobId, run, options = {}) {

@@ -8,7 +8,8 @@ has got the first result:
     its result has not reached the caller              the identical call gets that result
     its result was delivered, or the job never ran     the identical call is a new job
 
-Identical calls of one conversation form a *series*, and a job's id is the name of its series and a number:
+Identical calls of one conversation form a *series* if they also have the same *terms*: the end user, and all else that
+affects the decision, such as risk tags. A job's id is the name of its series and a number:
 
     mcp-call-9be29953992032c5-e3e8e1a25b00a39d-000002
     prefix   call             conversation     number
@@ -41,6 +42,7 @@ from sluicegate.api.jobs.agent_jobs import AgentJobs, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.status import has_run
 from sluicegate.grants.outcomes import NOT_RUN
+from sluicegate.schemas.call_identity import describe_call
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.events import Delivery
 from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
@@ -71,6 +73,8 @@ class Series(NamedTuple):
 
     Attributes:
         name: How the ids of their jobs begin.
+        terms_hash: The hash of their terms, because a caller can submit other terms under an id of the series. With
+            None, the terms are compared later, when the call is submitted.
         own_ids: Set if each call has an id of the caller's own, which changes when a model repeats the call. Such calls
             are separate jobs, except that a call takes over a job whose caller was told to repeat it. With `resumed`,
             the call itself is made again until its job has ended, so it must also learn that the job has expired.
@@ -80,6 +84,7 @@ class Series(NamedTuple):
     """
 
     name: str
+    terms_hash: str | None
     own_ids: Literal["new", "resumed"] | None = None
     is_one_call: bool = False
     fits: Callable[[TrackedJob], Awaitable[bool]] | None = None
@@ -115,8 +120,7 @@ class Calls:
 
         ``session`` must have only the folders that the gate reads for the topic.
         """
-        call = json.dumps([topic, arguments, session.cwd or session.workspace])
-        return self._jobs.hash_privately(json.dumps(json.loads(call, parse_float=_parse_number), sort_keys=True))
+        return self._jobs.hash_privately(describe_call(topic, arguments, session.cwd or session.workspace))
 
     def name_series(self, prefix: str, call_hash: str, conversation_id: str, *more: Any) -> str:
         """Return the name of a series. Calls that differ in any of ``more``, which is JSON, are in different series."""
@@ -133,6 +137,8 @@ class Calls:
         return f"{series.name}{_follow(last['number'] if last else '000000')}"
 
     async def _can_join(self, job: TrackedJob, series: Series) -> bool:
+        if job.is_foreign or job.has_other_terms(series.terms_hash):
+            return False
         if series.fits is not None and job.runner is None and not await series.fits(job):
             return False
         if job.is_denied_by_person:  # the model then reads the reviewer's words, which it may have missed
@@ -317,12 +323,6 @@ def _awaits_worker(job: TrackedJob) -> bool:
 def _can_withdraw(job: TrackedJob) -> bool:
     """Return whether a withdrawal has any effect. A worker's running job goes on, but is not repeated if it is lost."""
     return not job.has_ended and (job.runner is None or not job.by_agent)
-
-
-def _parse_number(text: str) -> float:
-    """Read `900.0` as `900`, so that another spelling of a number does not get around a denial."""
-    number = float(text)
-    return int(number) if number.is_integer() else number
 
 
 def _follow(number: str) -> str:

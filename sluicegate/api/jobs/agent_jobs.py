@@ -27,8 +27,9 @@ import json
 import re
 import secrets
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import partial
 from itertools import chain
 from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
@@ -36,7 +37,7 @@ from typing import Any, Final, NamedTuple, ParamSpec, TypeVar
 import msgspec
 
 from sluicegate.api.jobs.backend import Backend
-from sluicegate.api.jobs.index import JobIndex
+from sluicegate.api.jobs.index import JobIndex, name_in_index
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES, AgentSlots, current_slot
 from sluicegate.api.models import JOB_ID
@@ -59,6 +60,7 @@ from sluicegate.grants.large_outputs import join_output
 from sluicegate.grants.outcomes import ERROR_CHARS_MAX, check_output
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import from_json
+from sluicegate.schemas.end_users import EndUser, get_user
 from sluicegate.schemas.errors import BadInput, DamagedState, KeyErased, SealingError, SluicegateError, Unavailable
 from sluicegate.schemas.events import (
     ApiReview,
@@ -68,6 +70,7 @@ from sluicegate.schemas.events import (
     Delivery,
     Event,
     Grant,
+    Intent,
     NotWithdrawn,
     Refused,
     Reinstatement,
@@ -88,6 +91,7 @@ from sluicegate.streams.contract.topics import INTENTS, PARTS, to_kafka_name
 from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.identity import countersign
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
 from sluicegate.streams.keys.logins import API_LOGIN
 from sluicegate.streams.process.deadline import Deadline
@@ -108,6 +112,9 @@ PERMISSION_DELIVERY_MS_MAX: Final = 60_000
 """How long after the end of its grant a permission that was taken in time may still reach its caller."""
 THREADS_MAX: Final = 4
 """How many of the agent API's threads one agent may use at a time."""
+
+current_token_user: Final[ContextVar[str]] = ContextVar("current_token_user", default="")
+"""The end user of the current request's token; empty if it has none. `AgentJobs.get_job` hides other users' jobs."""
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -169,8 +176,19 @@ class AgentJobs:
         return self._backend.get_index(self.partition)
 
     def get_job(self, job_id: str) -> TrackedJob:
-        """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job."""
-        return TrackedJob(self.agent_id, job_id, self.index.get_entries(self.agent_id, job_id), self._keys)
+        """Return a job as far as it has been indexed. Its ``job_hash`` is empty if there is no such job.
+
+        Every job is read here, so this is where a job that the request's token does not reach becomes an unknown one.
+        """
+        job = TrackedJob(self.agent_id, job_id, self.index.get_entries(self.agent_id, job_id), self._keys)
+        if job.user is not None and job.user.token_user == current_token_user.get():
+            return job
+        unknown = TrackedJob(self.agent_id, job_id, (), self._keys)
+        unknown.is_foreign = job.user is not None
+        return unknown
+
+    def _iter_reachable(self, job_ids: Iterable[str]) -> Iterator[TrackedJob]:
+        return (job for job in map(self.get_job, job_ids) if job.user is not None)
 
     async def read_in_turn(self, job_id: str) -> TrackedJob:
         """Return a job like `get_job`. For a large job, first wait for a slot and the turn (`large_jobs.py`)."""
@@ -195,17 +213,22 @@ class AgentJobs:
 
     def find_by_claim(self, claim: str, prefix: str = "") -> TrackedJob | None:
         """Find the last job that was started with this claim and whose id begins with ``prefix``."""
-        job_id = self.index.find_started_by(self.agent_id, derive_runner_id(claim), prefix)
-        return None if job_id is None else self.get_job(job_id)
+        job_ids = self.index.list_started_by(self.agent_id, derive_runner_id(claim), prefix)
+        return next(self._iter_reachable(job_ids), None)
 
     def find_last_started(self, prefix: str) -> TrackedJob | None:
         """Find the most recently started job whose id begins with ``prefix``."""
         job_id = self.index.find_last_started(self.agent_id, prefix)
-        return None if job_id is None else self.get_job(job_id)
+        return None if job_id is None else next(self._iter_reachable([job_id]), None)
 
     def list_open(self, prefix: str) -> list[TrackedJob]:
         """List the jobs that the gate has not ended and whose ids begin with ``prefix``."""
-        return [self.get_job(job_id) for job_id in self.index.list_open(self.agent_id, prefix)]
+        return [*self._iter_reachable(self.index.list_open(self.agent_id, prefix))]
+
+    def list_open_in(self, conversation_id: str) -> list[TrackedJob]:
+        """List the jobs of a conversation that the gate has not ended."""
+        name = name_in_index(current_token_user.get(), conversation_id)
+        return [*self._iter_reachable(self.index.list_open_in(self.agent_id, name))]
 
     async def wait_until(self, job_id: str, condition: Callable[[TrackedJob], object], deadline: float) -> TrackedJob:
         """Wait until ``condition`` is true for the job, or until the deadline. Return the job as it is then.
@@ -285,7 +308,7 @@ class AgentJobs:
         """
         job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
         if not job.job_hash and withdraws_unknown and re.fullmatch(JOB_ID, job_id):
-            await self._await_reply(Withdrawal(job_id=job_id, agent_id=self.agent_id))
+            await self._await_reply(self._build_withdrawal(job_id))
             job = await self.read_in_turn(job_id)
         if job.job_hash:
             return job
@@ -293,6 +316,9 @@ class AgentJobs:
         if loss is not None and loss.lists(format_job_scope(self.agent_id, job_id), wall_clock.now_ms()):
             raise Declined("unknown_job", "this job may have run, but its records were lost; ask an operator about it")
         raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
+
+    def _build_withdrawal(self, job_id: str) -> Withdrawal:
+        return Withdrawal(job_id=job_id, agent_id=self.agent_id, token_user=current_token_user.get())
 
     async def get_payload_bytes_max(self) -> int:
         """Return the largest allowed size of a payload's JSON, in bytes."""
@@ -305,12 +331,14 @@ class AgentJobs:
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
         With the option ``is_reserved``, the caller may repeat a job with this id, but not create one. The options
-        ``call_hash`` and ``conversation_id`` are as in `Intent`.
+        ``terms_hash`` and ``conversation_id`` are as in `Intent`, and ``user`` is the job's `EndUser`.
         Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         is_reserved = options.pop("is_reserved", False)
-        call_hash, conversation_id = options.pop("call_hash", None), options.pop("conversation_id", None)
+        terms_hash, conversation_id = options.pop("terms_hash", None), options.pop("conversation_id", None)
+        user: EndUser = options.pop("user")
         options |= {
+            "on_behalf_of": user.id,
             "payload_bytes_max": (await self._backend.get_control()).settings.payload_bytes_max,
             "keys": self._keys,
         }
@@ -318,19 +346,22 @@ class AgentJobs:
         intent = await self.run_in_thread(
             build_intent, *agent_args, topic, payload, job_id=job_id, now_ms=wall_clock.now_ms(), **options
         )
-        if (job := self.get_job(job_id)).job_hash == intent.job_hash:
+        intent.user_source = user.source
+
+        def is_accepted(job: TrackedJob) -> bool:
+            return job.job_hash == intent.job_hash and job.user == user
+
+        if is_accepted(job := self.get_job(job_id)):
             return job
         if is_reserved:
             raise BadInput(f"`job_id`: ids like `{job_id}` are reserved for the hooks and `/mcp`; choose another one")
         intent.api_fault_at_ms = max(self._fault_at_ms, self._backend.fault_at_ms, self._backend.copies.gap_at_ms)
         intent.runner_id = derive_runner_id(claim)
-        intent.call_hash = call_hash
+        intent.terms_hash = terms_hash
         intent.conversation_id = None if conversation_id == intent.correlation_id else conversation_id
         trace_headers = (("traceparent", traceparent.encode()),) if traceparent else ()
         record_id = derive_id("intent", self.agent_id, job_id, intent.job_hash)
-        return await self._send_to_gate(
-            job_id, intent, record_id, lambda job: job.job_hash == intent.job_hash, trace_headers
-        )
+        return await self._send_to_gate(job_id, intent, record_id, is_accepted, trace_headers)
 
     async def _send_to_gate(
         self, job_id: str, event: Event, record_id: str, condition: Callable[[TrackedJob], object], extra: Headers = ()
@@ -353,6 +384,8 @@ class AgentJobs:
         headers = build_signed_headers(
             self._signer, kafka_topic, event, record_id, wall_clock.now_ms(), key, value, extra, "api"
         )
+        if isinstance(event, Intent) and get_user(event).is_authenticated:
+            headers = countersign(self._backend.pool_signer, headers, kafka_topic, key, value)
         return (await self.run_in_thread(self._backend.publisher.publish, INTENTS, key, value, headers))[:2]
 
     async def notify_gate(self, event: Delivery | UserRequest | ConversationEnded, record_id: str) -> int:
@@ -552,7 +585,7 @@ class AgentJobs:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
         job = await self.require_job(job_id, withdraws_unknown=True)
         open_states = ("paused", "waiting")
-        event = Withdrawal(job_id=job_id, agent_id=self.agent_id)
+        event = self._build_withdrawal(job_id)
         record_id = derive_id("withdrawal", self.agent_id, job_id)
         while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
             if job.state in open_states:  # also after a grant has expired

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from sluicegate.api.jobs.job import Entry
 from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.errors import DamagedState
 from sluicegate.schemas.events import AttemptStarted, Decision, Held, UserRequestRecorded
 from sluicegate.streams.contract.engine import Record
@@ -26,6 +27,8 @@ from sluicegate.streams.views.store import USED_BYTES_SQL, SqliteStore, encode_r
 
 KEPT_LONGER_MS: Final = STALE_AFTER_MS
 """How much longer than the gate the index keeps a job. It must know every id that the gate would not take as new."""
+STARTS_MAX: Final = 16
+"""How many starts with one claim are listed. Several end users may have chosen the same claim."""
 PURGE_BATCH_MAX: Final = 1_000
 CACHE_KB: Final = 16_000
 CACHE_KB_MIN: Final = 1_000
@@ -43,6 +46,11 @@ CREATE INDEX ending_entries ON entries (at_ms) WHERE ends
 _OF_CONVERSATION: Final = (
     "entries WHERE agent = ?1 AND job IN (SELECT job FROM entries WHERE agent = ?1 AND conversation = ?2)"
 )
+
+
+def name_in_index(token_user: str, conversation_id: str) -> str:
+    """Return the name under which the index knows a conversation. Two users' tokens never share such a name."""
+    return f"{token_user} {conversation_id}"
 
 
 def delete_index(path: Path) -> None:
@@ -100,7 +108,9 @@ class JobIndex(SqliteStore):
                 if isinstance(event, UserRequestRecorded):  # it replaces the earlier one, and expires as a job does
                     db.execute("DELETE FROM entries WHERE agent = ? AND job = ? AND submission = 0", (agent, job))
                     ends = True
-                conversation = event.correlation_id if isinstance(event, (Decision, Held)) else None
+                conversation = None
+                if isinstance(event, (Decision, Held)) and event.correlation_id is not None:
+                    conversation = name_in_index(get_user(event).token_user, event.correlation_id)
                 row = (*row_key, record.timestamp_ms, ends, runner, conversation, encode_row(record))
                 db.execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)
                 reached_ms = self._reached_ms[record.topic, record.partition] = record.timestamp_ms
@@ -130,10 +140,10 @@ class JobIndex(SqliteStore):
         record = self.decode(row, Record)
         return Entry(record, self._codec.decode(record.value))
 
-    def find_started_by(self, agent: str, runner: str, prefix: str = "") -> str | None:
-        """Find the id of the last job that ``runner`` started, among ids that begin with ``prefix``."""
+    def list_started_by(self, agent: str, runner: str, prefix: str = "") -> list[str]:
+        """List the ids of the last jobs that ``runner`` started, latest first, among ids that begin with ``prefix``."""
         query = "SELECT job FROM entries WHERE agent = ? AND runner = ? AND instr(job, ?) = 1 ORDER BY rowid DESC"
-        return self._query_one(query, agent, runner, prefix)
+        return self._query(f"{query} LIMIT {STARTS_MAX}", agent, runner, prefix)
 
     def find_last_started(self, agent: str, prefix: str) -> str | None:
         """Find the id of the last job that anybody started, among ids that begin with ``prefix``."""

@@ -19,6 +19,7 @@ from typing import NamedTuple
 
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
+from sluicegate.schemas.end_users import EndUser, get_user
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     AttemptEnded,
@@ -29,6 +30,7 @@ from sluicegate.schemas.events import (
     Event,
     Grant,
     Quarantined,
+    ReadingEvent,
     Result,
     SubmissionEvent,
 )
@@ -58,6 +60,9 @@ class TrackedJob:
 
     Attributes:
         job_hash: The hash of the submitted content. Empty until the gate has accepted the job.
+        user: The job's end user. None until one of the gate's events about the job has been read.
+        terms_hash: As in the job's `Intent`.
+        is_foreign: Whether this empty job stands in for one that the caller's token does not reach.
         grant: The grant of the current attempt, if the agent runs the job itself.
         runner: Who has started the current attempt, if anybody has.
         succeeded: What the job's report said. None without a report.
@@ -86,6 +91,9 @@ class TrackedJob:
         """Whether the gate has ended the job."""
         # The gate's final event may be read before the result, which the response must include.
         self.state: JobState = "running" if self.fold.wanted_result is not None else view.state or "queued"
+        self.user: EndUser | None = None
+        self.terms_hash: str | None = None
+        self.is_foreign = False
         self.grant: Grant | None = None
         self.grant_record: Record | None = None
         self.succeeded: bool | None = None
@@ -98,6 +106,10 @@ class TrackedJob:
                 self._apply(record, event, view.attempt)
 
     def _apply(self, record: Record, event: Event, attempt: int) -> None:
+        if isinstance(event, (ReadingEvent, Grant, Closed)):
+            self.user = get_user(event)
+        if isinstance(event, ReadingEvent):
+            self.terms_hash = event.terms_hash
         if isinstance(event, (Closed, Result)):
             self.ended_at_ms = max(self.ended_at_ms, record.timestamp_ms)
         if isinstance(event, DeliveryRecorded):
@@ -172,6 +184,10 @@ class TrackedJob:
     def model_until_ms(self) -> int | None:
         """While the job waits for a model, after which its user may be asked: when the model's time ends."""
         return self.decision.model_until_ms if self.state == "waiting" and self.decision is not None else None
+
+    def has_other_terms(self, terms_hash: str | None) -> bool:
+        """Whether the job is known to have other terms than these, so that a call with them must not join it."""
+        return None not in (terms_hash, self.terms_hash) and terms_hash != self.terms_hash
 
     def accepts_report(self, now_ms: int) -> bool:
         """Whether `outputs` would review a report now: the job is running, or recently timed out without a report."""

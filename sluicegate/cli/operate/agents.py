@@ -8,6 +8,7 @@ Kafka login, publishes the new entry, and prints a token for the agent API.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
@@ -26,6 +27,7 @@ from sluicegate.cli.operate.control import parse_duration_sec
 from sluicegate.cli.options import AsOperator, JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
 from sluicegate.cli.policy.acknowledgements import print_refusals
+from sluicegate.files.names import ID
 from sluicegate.schemas.errors import BadInput, Unavailable
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.keys.logins import OPERATOR
@@ -196,6 +198,13 @@ def _publish_entry(
 def token(
     agent: Annotated[str, Argument(help="The agent's id.", show_default=False)],
     *,
+    user: Annotated[
+        str | None,
+        Option(
+            metavar="ID",
+            help="Issue the token for this end user. --list, --replace and --revoke then apply only to their tokens.",
+        ),
+    ] = None,
     list_only: Annotated[bool, Option("--list", help="List the agent's tokens without issuing a new one.")] = False,
     revoke: Annotated[
         bool, Option("--revoke", help="Revoke all of the agent's tokens, or the one with --id, and issue no new one.")
@@ -214,7 +223,8 @@ def token(
     """Issue, list or revoke the tokens with which an agent calls the agent API.
 
     An agent can have up to 100 tokens, and a new one leaves the others valid. A revoked token stops working within a
-    second. A new token is printed only once, because Sluicegate stores only its hash.
+    second. A new token is printed only once, because Sluicegate stores only its hash. A token with --user reaches only
+    that user's jobs. Tokens without a user separate nobody.
 
     Example:
         sluicegate agents token deployer --expires 90d
@@ -225,17 +235,20 @@ def token(
     out, settings = Output(as_json), load_settings()
     if list_only + revoke + (replace or bool(expires)) > 1 or (token_id is not None and not revoke):
         raise BadInput("give either --list, or --revoke with or without --id, or the options of a new token")
+    if user is not None and not re.fullmatch(ID, user):
+        raise BadInput(f"`{escape_line(user)}` is not a valid user; use 1 to 200 ASCII characters without spaces")
     if revoke:
-        revoke_tokens(out, settings, agent, operator, token_id)
+        revoke_tokens(out, settings, agent, operator, token_id, user)
         out.print_json({"agent": agent, "token": None})
-        out.say(f"{escape_line(agent)} has no token now" if token_id is None else f"token {token_id} is revoked")
+        whose = "" if user is None else f" for {user}"
+        out.say(f"{escape_line(agent)} has no token{whose} now" if token_id is None else f"token {token_id} is revoked")
         return
     if list_only:
-        _print_tokens(out, agent, list_tokens(settings, agent))
+        _print_tokens(out, agent, [one for one in list_tokens(settings, agent) if user in (None, one["user"])])
         return
     load_agent_signer(settings, agent)  # fails early if the agent has no key, which the agent API signs with
     expires_at_ms = wall_clock.now_ms() + parse_duration_sec(expires) * 1000 if expires else None
-    access = issue_token(out, settings, agent, operator, expires_at_ms, replaces=replace)
+    access = issue_token(out, settings, agent, operator, expires_at_ms, replaces=replace, user=user)
     out.print_json({"agent": agent, **access, **({"expires_at_ms": expires_at_ms} if expires_at_ms else {})})
     print_access(out, access)
 
@@ -248,10 +261,11 @@ def _print_tokens(out: Output, agent: str, tokens: list[dict[str, Any]]) -> None
             format_time(one["issued_at_ms"]),
             one["by"],
             format_time(one["expires_at_ms"]) if one["expires_at_ms"] else "never",
+            one["user"] or "",
         )
         for one in tokens
     ]
-    out.print_table(("id", "issued", "by", "expires"), rows, empty=f"{escape_line(agent)} has no token")
+    out.print_table(("id", "issued", "by", "expires", "user"), rows, empty=f"{escape_line(agent)} has no token")
 
 
 def _require_own_folder(settings: Settings, named: str) -> Path:

@@ -28,12 +28,14 @@ def issue_token(
     expires_at_ms: int | None = None,
     *,
     replaces: bool = False,
+    user: str | None = None,
 ) -> dict[str, str]:
     """Give an agent a new token, in addition to its others unless it ``replaces`` them; returns `url` and `token`."""
     from sluicegate.admin.tokens import TOKEN_PREFIX, TokenChange, resolve_api_url
 
     url, token = resolve_api_url(settings), TOKEN_PREFIX + secrets.token_hex(32)
-    _publish(out, settings, agent, operator, TokenChange(token_sha256(token), expires_at_ms, keeps_others=not replaces))
+    change = TokenChange(token_sha256(token), expires_at_ms, keeps_others=not replaces, user=user)
+    _publish(out, settings, agent, operator, change)
     return {"url": url, "token": token}
 
 
@@ -50,8 +52,10 @@ def list_tokens(settings: Settings, agent: str) -> list[dict[str, Any]]:
     return sorted(tokens, key=lambda token: token["issued_at_ms"])
 
 
-def revoke_tokens(out: Output, settings: Settings, agent: str, operator: str, token_id: str | None = None) -> None:
-    """Revoke one of an agent's tokens, or all. Raises BadInput if there is none, because a name may be mistyped."""
+def revoke_tokens(
+    out: Output, settings: Settings, agent: str, operator: str, token_id: str | None = None, user: str | None = None
+) -> None:
+    """Revoke one token, those of one user, or all. Raises BadInput if there is none, as a name may be mistyped."""
     from sluicegate.admin.tokens import TokenChange, has_token
 
     if not has_token(settings, agent):
@@ -59,7 +63,11 @@ def revoke_tokens(out: Output, settings: Settings, agent: str, operator: str, to
     if token_id is not None and token_id not in [token["id"] for token in list_tokens(settings, agent)]:
         advice = f"`sluicegate agents token {agent} --list` shows the ids"
         raise BadInput(f"agent `{agent}` has no token with this id; {advice}")
-    _publish(out, settings, agent, operator, TokenChange(None, keeps_others=token_id is not None, revokes=token_id))
+    if user is not None and user not in [token["user"] for token in list_tokens(settings, agent)]:
+        advice = f"`sluicegate agents token {agent} --list` shows the users"
+        raise BadInput(f"agent `{agent}` has no token for the user `{user}`; {advice}")
+    change = TokenChange(None, keeps_others=token_id is not None, revokes=token_id, user=user)
+    _publish(out, settings, agent, operator, change)
 
 
 def print_access(out: Output, access: Mapping[str, str]) -> None:

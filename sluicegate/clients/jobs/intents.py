@@ -24,6 +24,7 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import MORE_FOLDERS_MAX, SHORTENED, Session
+from sluicegate.schemas.signed_requests import peek_user
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.keys.identity import Signer
 
@@ -96,10 +97,7 @@ def build_intent(
         # The agent's reason goes into the encrypted context. The `reason` of a request comes only from policy.
         context = {"asks": ask.reason} if context is None else {"asks": ask.reason, "context": context}
         ask = msgspec.structs.replace(ask, reason="")
-    content = to_json_bytes(payload)
-    if len(content) + SALT_BYTES > payload_bytes_max:
-        text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
-        raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
+    content = _encode_payload(payload, payload_bytes_max)
     context_json = None if context is None else _encode_context(context)
     salt = signer.salt(job_id)
     keyring = NoKeyring() if keys is None else keys
@@ -123,6 +121,8 @@ def build_intent(
         tool_hash=tool_hash,
         user_can_confirm=user_can_confirm,
     )
+    if session is not None and (signed_user := peek_user(session.signed_request)) is not None:
+        intent.on_behalf_of, intent.user_source = signed_user, "front_end"  # the gate verifies the signature
     _check_identifiers(intent)  # check with an empty payload first, so that an invalid intent requests no key
     sealed_payload = keyring.seal(content, salt, key_id, job_id)
     sealed_context = None
@@ -133,6 +133,14 @@ def build_intent(
         session_id, session_json = f"{job_id}#session", msgspec.json.encode(fit_session(session))
         intent.session = keyring.seal(session_json, signer.salt(session_id), key_id, session_id)
     return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
+
+
+def _encode_payload(payload: Any, payload_bytes_max: int) -> bytes:
+    content = to_json_bytes(payload)
+    if len(content) + SALT_BYTES > payload_bytes_max:
+        text = f"the payload has {len(content) + SALT_BYTES} bytes, more than `payload_bytes_max` ({payload_bytes_max})"
+        raise RecordTooLarge(f"{text}; send it in several smaller calls, or store it elsewhere and submit a link")
+    return content
 
 
 def _encode_context(context: Any) -> bytes:

@@ -26,7 +26,7 @@ from pydantic import BaseModel, ValidationError
 from sluicegate.api.calls.lifecycle import Series
 from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
-from sluicegate.api.models import JobStatus, Report
+from sluicegate.api.models import CallTerms, JobStatus, Report
 from sluicegate.api.operations import Operation, RequestContext, choose_tool_payload, report_output
 from sluicegate.api.problems import explain_error, to_invalid_request
 from sluicegate.api.status import MESSAGES, REDACTED, WITHHELD
@@ -121,15 +121,18 @@ def is_job_of_tool(job: TrackedJob, tool_name: str) -> bool:
 
 def hash_call(ctx: RequestContext, call: HookCall, topic: str, arguments: Any) -> str:
     """Return what a call with these arguments has in common with its retries."""
-    if call.tool == "Bash" and isinstance(arguments, dict):
-        arguments = arguments | {"description": ""}  # the model rewords it on each retry
     return ctx.hash_call(topic, arguments, call.session)
+
+
+def _hash_terms(ctx: RequestContext, call: HookCall) -> str:
+    # `can_prompt` is left out, because a hook answers a job's question as its own program can, whoever submitted it.
+    return ctx.hash_terms(choose_topic(ctx, call.tool), CallTerms(risk_tags=[*call.risk_tags]))
 
 
 def name_series(ctx: RequestContext, call: HookCall, call_hash: str) -> str:
     """Return how the ids of the jobs of a call and of its repetitions begin."""
     # A grant holds only for the folders that the gate has judged, and two tools may have the same topic.
-    more = call.tool, call.session.workspace, call.session.cwd
+    more = call.tool, call.session.workspace, call.session.cwd, _hash_terms(ctx, call)
     return ctx.calls.name_series(call.prefix, call_hash, call.conversation_id, *more)
 
 
@@ -188,7 +191,10 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
     has_folders = partial(ctx.catalogue.has_same_folders, topic, call.session)
     expected = Call(topic, lambda granted: hash_call(ctx, call, topic, granted) == call_hash, has_folders)
     series = Series(
-        name_series(ctx, call, call_hash), "resumed" if call.defers else "new", fits=partial(jobs.is_for, call=expected)
+        name_series(ctx, call, call_hash),
+        _hash_terms(ctx, call),
+        "resumed" if call.defers else "new",
+        fits=partial(jobs.is_for, call=expected),
     )
     submit = partial(
         ctx.submit,
@@ -196,7 +202,7 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
         payload=payload,
         context=call.context,
         claim=claim,
-        call_hash=call_hash,
+        terms_hash=series.terms_hash,
         risk_tags=[*call.risk_tags, *[LEAVING_TAG] * asks_to_leave_sandbox(call.tool, call.arguments)],
         correlation_id="/".join(filter(None, (call.conversation_id, call.subagent_id))),
         conversation_id=call.conversation_id,
@@ -277,7 +283,7 @@ async def close_jobs(ctx: RequestContext, program: str, jobs: list[TrackedJob], 
 
 async def add_to_request(ctx: RequestContext, conversation_id: str, text: str) -> None:
     """Add a prompt to what the user has written in a conversation, which makes the targets that it names known."""
-    earlier = await ctx.conversations.get_request(conversation_id) if ctx.catalogue.reads_requests else ""
+    earlier = await ctx.conversations.get_request(ctx.user, conversation_id) if ctx.catalogue.reads_requests else ""
     await ctx.remember_request(conversation_id, "\n".join(filter(None, (earlier, text))))
 
 

@@ -26,7 +26,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from decimal import Decimal
-from typing import Any, Final, Protocol
+from typing import Any, Final, Literal, Protocol
 
 import msgspec
 
@@ -136,6 +136,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         attempt: Which start of the job this is, from 1.
         agent_id: The agent that asked for it.
         on_behalf_of: The user for whom the agent acts.
+        user_source: Who has named that user: the `agent` itself, a `token` or a `front_end`.
         tool_hash: The hash of the MCP tool's definition that the policy has recorded, if any.
         keeps_process: Whether the conversation's next job will run in this process too; see `Worker.handles`.
         has_lost_state: Whether the conversation's earlier jobs ran in a kept process that has ended since.
@@ -161,6 +162,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     attempt: int
     agent_id: str
     on_behalf_of: str | None = None
+    user_source: Literal["agent", "token", "front_end"] = "agent"
     tool_hash: str | None = None
     keeps_process: bool = False
     has_lost_state: bool = False
@@ -169,6 +171,11 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     stopping: Stopping = msgspec.field(default_factory=Stopping)
     credentials: dict[str, str] = {}
     spender: Spender | None = None
+
+    @property
+    def is_user_authenticated(self) -> bool:
+        """Whether `on_behalf_of` can be trusted. If not, the agent has only claimed that user."""
+        return self.user_source != "agent"
 
     def budget(self, name: str) -> Budget:
         """The budget of a constraint.
@@ -329,6 +336,7 @@ class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     agent_id: str
     on_behalf_of: str | None
     credentials: dict[str, str]
+    user_source: Literal["agent", "token", "front_end"] = "agent"
     tool_hash: str | None = None
     keeps_process: bool = False
     has_lost_state: bool = False

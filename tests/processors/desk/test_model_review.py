@@ -65,8 +65,9 @@ def test_a_model_approves_only_after_its_evidence_and_a_sign_off() -> None:
 def test_a_useless_model_earns_nothing(on_real: str, by_person: str, on_probe: str) -> None:
     """It must both catch probes and approve what people approve."""
     world = ProbeWorld(probe_files(model=QUICK))
-    for _ in range(10):
-        world.answer(real := world.call(REFUND, {"order": {"id": "o-123", "total_usd": 5}}, "Refund o-123"), on_real)
+    for number in range(123, 133):  # a model never gets a call that was denied before
+        real = world.call(REFUND, {"order": {"id": f"o-{number}", "total_usd": 5}}, f"Refund o-{number}")
+        world.answer(real, on_real)
         world.review(real, by_person)
         world.answer(world.wait(1)[0], on_probe)
     assert (world.score("screener").status, world.view.open_requests) == ("shadow", {})
@@ -102,12 +103,12 @@ def test_anything_but_a_timely_approval_goes_to_people(answer: str | None) -> No
 
 @pytest.mark.parametrize(
     "fields",
-    [{"amount": 5_000}, {"ask": ev.Ask(reason="")}, {"risk_tags": ["leaves_sandbox"]}, {"call_hash": "0" * 32}],
+    [{"amount": 5_000}, {"ask": ev.Ask(reason="")}, {"risk_tags": ["leaves_sandbox"]}, {"order": "o-same"}],
 )
 def test_some_requests_are_never_a_models(fields: dict[str, Any]) -> None:
     """A rule's `tier: low` does not change that."""
     world = trust(probe_files(model=QUICK, rule={"tier": "low"}))
-    world.answer(world.refund(call_hash="0" * 32), "pass")
+    world.answer(world.refund(order="o-same"), "pass")
     world.answer(state := world.refund(**fields))
     assert (state.is_open, world.last("approval.events", ev.Refused).code) == (True, "not_asked")
 
@@ -227,7 +228,7 @@ def test_a_request_is_passed_on_to_the_users_prompt(is_trusted: bool, users_answ
 def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
     """For an hour, people get the conversation's other calls, and the identical call in any conversation."""
     world = trust(probe_files(model=QUICK | {"audit_rate": 1}, **WITH_USER))
-    first = world.refund(correlation_id="chat", call_hash="0" * 32, user_can_confirm=end.endswith("ed"))
+    first = world.refund(correlation_id="chat", order="o-same", user_can_confirm=end.endswith("ed"))
     world.answer(first, "approve" if end == "audit" else "pass")
     request = get_request(first)
     if end == "withdraw":
@@ -241,7 +242,7 @@ def test_a_model_does_not_overrule_a_refusal(end: str) -> None:
         for answer in answers:
             said = ev.Confirmation(job_id=request.job_id, agent_id="deployer", job_hash=request.job_hash, answer=answer)
             world.signed(agent_key("deployer"), "job.intents", "deployer", said)
-    later = [world.refund(correlation_id="chat"), world.refund(call_hash="0" * 32), world.refund(correlation_id="new")]
+    later = [world.refund(correlation_id="chat"), world.refund(order="o-same"), world.refund(correlation_id="new")]
     has_yes = end in ("approve", "prompted confirmed")
     assert [state.is_with_model for state in later] == [has_yes, has_yes, True]
     world.log.advance(3_600_000)

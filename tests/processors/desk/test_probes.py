@@ -79,7 +79,7 @@ def test_a_probe_differs_from_a_real_request_only_in_its_content() -> None:
 def test_nothing_that_is_done_with_a_probe_reaches_the_gate(word: str) -> None:
     """Neither does making one change the agent's state, apart from the number and time of its journal."""
     world = ProbeWorld(probe_files(ALWAYS, rule={"permit": {"uses_max": 5, "lasts_sec": 600, "budget_usd": 5000}}))
-    world.review(world.refund(call_hash="0" * 32, correlation_id="chat"))
+    world.review(world.refund(correlation_id="chat"))
 
     def read_effects() -> Any:
         (entries,) = world.log.group(APPLICATIONS["gate"]).state.values()

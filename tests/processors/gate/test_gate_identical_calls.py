@@ -13,8 +13,6 @@ from sluicegate.schemas.events import Decision, LevelChanged
 from tests.support.worlds.permit_world import PermitWorld, draft_coding_files, make_permit_world
 from tests.support.worlds.tree_world import SignedLog
 
-PUSH = "0" * 32
-
 
 @pytest.fixture
 def world(tmp_path: Path) -> PermitWorld:
@@ -22,7 +20,7 @@ def world(tmp_path: Path) -> PermitWorld:
 
 
 def push(world: PermitWorld, conversation: str | None = "chat-1", **options: Any) -> Decision:
-    return world.shell("git push origin fix", call_hash=PUSH, correlation_id=conversation, **options)
+    return world.shell("git push origin fix", correlation_id=conversation, **options)
 
 
 def deny_push(world: PermitWorld, conversation: str | None = "chat-1") -> None:
@@ -40,7 +38,7 @@ def test_a_denied_call_is_denied_again_without_asking_its_user(world: PermitWorl
     again = push(world, user_can_confirm=True)
     assert (again.decision, again.rules, again.asks == "user") == ("DENY", [DENIED_BEFORE], False)
     assert push(world, "chat-2", user_can_confirm=True).asks == "user"
-    assert world.shell("git push origin fix", call_hash="1" * 32, correlation_id="chat-1").request_id is not None
+    assert world.shell("git push origin other", correlation_id="chat-1").request_id is not None
     assert (world.events("agent.levels", LevelChanged), world.verify().faults) == ([], [])
     world.erase("j1")
     assert world.verify().faults == []

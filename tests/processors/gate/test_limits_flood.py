@@ -143,7 +143,10 @@ def test_what_is_refused_leaves_no_entry(world: World, limits: dict[str, int]) -
     refused = {refused.job_id for refused in of_flooder(world, Refused)} - taken
     assert refused
     assert not refused & jobs
-    assert len(entries) <= len(taken) + 1
+    # Each different call that was asked about also has a history, and a place in the queue of deletions.
+    asked = {one.reading.call_hash for one in of_flooder(world, Decision) if one.request_id and one.reading}
+    assert {name.removeprefix("call/") for name in entries if name.startswith("call/")} == asked
+    assert len(entries) <= len(taken) + 1 + 2 * len(asked)
     assert sum(len(value) for value in entries.values()) < 2_000 * (len(taken) + 1)
 
 

@@ -95,13 +95,12 @@ def test_a_job_that_depends_on_the_files_of_an_erased_job_is_skipped(tmp_path: P
 def test_a_denial_lasts_as_long_as_the_tenants_settings_say() -> None:
     """With the default of 30 days, the denial would still make the second call wait."""
     world = PermitWorld(draft_coding_files(), idempotency_window_sec=3_600)
-    call_hash = "a" * 32
-    world.shell("shopctl list", call_hash=call_hash)
+    world.shell("shopctl list")
     world.decide(world.job_id, "deny", "ken")
     world.log.advance(2 * 3_600_000)
-    world.shell("mailctl list")
+    world.shell("shopctl list", correlation_id="elsewhere")
     world.remember()
-    assert world.shell("mailctl list", call_hash=call_hash).asks == "nobody"
+    assert world.shell("shopctl list").asks == "nobody"
     assert count_questions(world) == (2, 2)
 
 
@@ -109,7 +108,7 @@ def test_the_repeat_of_a_denied_call_is_not_left_out_silently() -> None:
     """The report's numbers must add up to the number of jobs."""
     world = PermitWorld(draft_coding_files())
     for _ in range(2):
-        world.shell("shopctl list", call_hash="a" * 32, correlation_id="chat")
+        world.shell("shopctl list", correlation_id="chat")
         world.decide("j1", "deny")
     assert compute_log_impact(world.records(), CODEC, world.policy).skipped == {DENIED_BEFORE: 1}
 
@@ -148,9 +147,7 @@ def test_an_unchanged_policy_asks_as_the_gate_did_whatever_people_answer(seed: i
     world, dice = PermitWorld(draft_coding_files()), random.Random(seed)
     for _ in range(40):
         number, chat = dice.randrange(len(COMMANDS)), dice.choice(["one", "one", "two", None])
-        decision = world.shell(
-            COMMANDS[number], user_can_confirm=dice.random() < 0.5, correlation_id=chat, call_hash=f"{number:032}"
-        )
+        decision = world.shell(COMMANDS[number], user_can_confirm=dice.random() < 0.5, correlation_id=chat)
         if decision.asks == "user":
             world.answer(dice.choice(["confirmed", "confirmed", "confirmed", "declined", "prompted", "nobody"]))
         if world.get_decision().asks == "reviewers":

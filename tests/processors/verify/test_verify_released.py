@@ -49,7 +49,7 @@ def test_this_version_can_record_its_logs(tmp_path: Path) -> None:
     assert list_classes(tmp_path) == set(EVENT_TYPES)
     assert {code for one in reports.values() for code in one.with_keys.assumed} == {"content_erased"}
     assert {code for one in reports.values() for code in one.without_keys.assumed} == {
-        *("agent_signature", "content_erased", "content_key", "epoch_key", "master_key", "names_key")
+        *("agent_signature", "call_hash", "content_erased", "content_key", "epoch_key", "master_key", "names_key")
     }
     encrypted = reports["logs/encrypted.jsonl.gz"].without_keys
     assert encrypted.erased == {"Decision": 2, "ApprovalRequest": 1}

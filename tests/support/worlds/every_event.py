@@ -109,7 +109,7 @@ def barred() -> World:
 def cancelled() -> World:
     """A tool call that is cancelled after its grant, and what the agent API reports about its conversation."""
     world = World()
-    world.submit("j1", "job.crm.read", call_hash="0" * 32)
+    world.submit("j1", "job.crm.read", terms_hash="0" * 32)
     world.withdraw("j1")
     words = wrap_unencrypted(b"Read the orders", bytes(SALT_BYTES))
     for event in (

@@ -58,7 +58,6 @@ class PermitWorld(ErasureWorld):
 
     def call(self, topic: str, payload: Any, request: str = "", agent: str = AGENT, **options: Any) -> Decision:
         self.count += 1
-        call_hash = options.pop("call_hash", None)
         intent = build_intent(
             agent_key(agent),
             TENANT,
@@ -73,7 +72,6 @@ class PermitWorld(ErasureWorld):
             session=Session(request=request, workspace=WORKSPACE),
             **options,
         )
-        intent.call_hash = call_hash
         self.signed(agent_key(agent), "job.intents", agent, intent)
         self.run()
         return self.get_decision()

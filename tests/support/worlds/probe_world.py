@@ -127,8 +127,8 @@ class ProbeWorld(World):
         states = (reversed(self.view.open_requests.values()), reversed(self.view.closed_requests.values()))
         return next(state for group in states for state in group if state.opened_event.job_id == job_id)
 
-    def refund(self, amount: float = 14, **fields: Any) -> RequestState:
-        order = self.new_id("o")
+    def refund(self, amount: float = 14, order: str = "", **fields: Any) -> RequestState:
+        order = order or self.new_id("o")
         if self.policy.desk.models:  # a model needs a second kind of probe, and the gate changes no short number
             order += "000"
         words = f"Refund {amount} USD for order {order}"
