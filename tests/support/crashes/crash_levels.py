@@ -92,6 +92,7 @@ class _Replay:
         self.score = TrustScore(level=first_levels().get(agent, 0))
         self.changes: list[LevelTransition] = []
         self.found = 0
+        self.found_at_level: Counter[str] = Counter()
         self.other_levels: list[tuple[str, int | None, int]] = []
         for event in log_index.journal[agent]:
             if isinstance(event, Decision) and event.level != self.score.level:
@@ -105,6 +106,8 @@ class _Replay:
         job = None if job_id is None else self._jobs[job_id]
         for change in self._terms.apply_event(self.score, TrustEvent(at_ms * 1_000, word), job):
             self.changes.append(change)
+            if change.change != "requested":
+                self.found_at_level.clear()
             number = len(self.changes)
             asked = change.change == "requested" and number <= len(self._recorded_changes)
             self._open = self._recorded_changes[number - 1].request_id if asked else None
@@ -124,6 +127,7 @@ class _Replay:
         elif isinstance(event, Noted) and event.kind == "finding" and isinstance(cause, Resolution):
             if _get_position(event.cause) in self._log_index.findings:
                 self.found += 1
+                self.found_at_level[cause.choice or ""] += 1
                 words: dict[str | None, TrustEventKind] = {"correct": "found_correct", "wrong": "found_wrong"}
                 if cause.choice != "correct" or self._moves.get(cause.job_id) == self.score.level_changes:
                     yield words.get(cause.choice, "found_harmful"), cause.job_id
@@ -171,9 +175,9 @@ def check_level_invariants(
     )
     expect("agents have no trust, or nobody has", agents ^ left.keys())
     expect("an agent's score is another", [
-        (agent, _score(left[agent]), _score(replay.score))
+        (agent, _score(left[agent]), left[agent].found, _score(replay.score), replay.found_at_level)
         for agent, replay in replays.items()
-        if agent in left and _score(left[agent]) != _score(replay.score)
+        if agent in left and (_score(left[agent]), left[agent].found) != (_score(replay.score), replay.found_at_level)
     ])  # fmt: skip
     words = Counter(event.change for events in log_index.changes.values() for event in events)
     refused = [
