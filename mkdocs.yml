@@ -28,6 +28,7 @@ nav:
       - Write an agent on Kafka: docs/guides/agents.md
       - Write a worker: docs/guides/workers.md
       - Review requests: docs/guides/reviewing.md
+      - Send each request to the right people: docs/guides/approvers.md
       - Use the web UI: docs/guides/web-ui.md
       - Build a reviewer service: docs/guides/reviewer-service.md
       - Measure your reviewers: docs/guides/probes.md

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.processors.gate.state import JobEntry, entry_name, get_job_state
+from sluicegate.processors.gate.state import NOT_RUN, JobEntry, entry_name, get_job_state
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import Granted
 from sluicegate.streams.contract.engine import Record
@@ -53,7 +53,6 @@ if TYPE_CHECKING:
 _JOB_PREFIX: Final = entry_name("")
 _WEB_INDEXES: Final = "index/*.sqlite"
 _API_INDEXES: Final = "state/api/*/{tenant}.*.sqlite"
-_NOT_RUN: Final = ("denied", "expired", "withdrawn", "lapsed")
 
 
 def write_job_lists(settings: Settings, login: str, instance: str, loss: Loss) -> None:
@@ -99,7 +98,7 @@ def _find_in_partition(store: Rdict, forgotten_after_ms: int) -> Iterator[LostJo
         if not name.startswith(_JOB_PREFIX):
             continue
         job = msgspec.msgpack.decode(content, type=JobEntry)
-        if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in _NOT_RUN):
+        if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in NOT_RUN):
             yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), _describe(job))
 
 
@@ -123,7 +122,7 @@ def _find_in_web_index(settings: Settings, loss: Loss) -> Iterator[LostJob]:
     sql = "SELECT agent, job_id, outcome, ended_ms FROM jobs WHERE granted_ms IS NOT NULL"
     for agent, job_id, outcome, ended_ms in _query_old_indexes(settings, loss, _WEB_INDEXES, sql):
         partition = choose_partition(agent.encode(), len(known_until_ms))
-        if outcome not in _NOT_RUN and (ended_ms is None or ended_ms > known_until_ms[partition]):
+        if outcome not in NOT_RUN and (ended_ms is None or ended_ms > known_until_ms[partition]):
             yield LostJob(agent, job_id, outcome)
 
 

@@ -71,6 +71,7 @@ from sluicegate.schemas.records import (
 Approver = Annotated[str, "the reviewer; must be the signer"]
 Edits = Annotated[Sealed, "JSON object of payload path to new value, encrypted; only where the rules permit edits"]
 EditedSha256 = Annotated[str, "SHA-256 in hex of the salt and the payload that the edits give, as the reviewer saw it"]
+Renamed = Annotated[dict[str, str], "the new name of each queue of the request that a new policy has replaced"]
 EscalatesAt = Annotated[int, "when it moves to the next queue unless somebody decides, ms since the epoch"]
 Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
@@ -133,6 +134,7 @@ class ApprovalRequest(Event, kw_only=True):
     is_session_trusted: Annotated[bool, "whether the action's `request_from` trusts the request in `session`"] = False
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
+    claimed_people: Annotated[list[str], "those who may not decide it only because of what its agent claims"] = []
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None
     redaction_details: Annotated[list[RedactionDetail], "what a release with redaction would remove"] = []
     output_hash: OutputHash | None = None
@@ -149,6 +151,7 @@ class ApprovalRequest(Event, kw_only=True):
     tier: Annotated[RiskTier | None, "how risky the request is; null counts as high"] = None
     on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; null: it expires"] = None
     thresholds: Annotated[list[Threshold], "how many people each rule asks for; a rule not listed asks for one"] = []
+    counts_working_hours: Annotated[bool, "whether the desk counts its time only while its people are at work"] = False
     extension_sec: Annotated[int, "by how much the deadline may be extended in total, in seconds"] = 0
     permit: Annotated[Permit | None, "the most that an approval may permit for later jobs; null: nothing"] = None
     offered_scopes: OfferedScopes = []
@@ -236,7 +239,7 @@ class RequestOpened(Journal, kw_only=True):
 
 
 class RequestEscalated(Journal, kw_only=True):
-    """A request moved up to another queue: nobody decided in time, or a person sent it there."""
+    """A request went to another queue: it was overdue or sent there, that queue is next, or a queue was renamed."""
 
     request_id: RequestId
     kind: RequestKind
@@ -249,6 +252,7 @@ class RequestEscalated(Journal, kw_only=True):
     by: Annotated[str | None, "who sent it; null if it was overdue"] = None
     note: Annotated[str | None, WORDING, "why, in their words"] = None
     escalates_at_ms: EscalatesAt | None = None
+    renamed: Renamed = {}
 
 
 class VerdictAccepted(Journal, kw_only=True):
@@ -332,5 +336,6 @@ class Resolution(Event, kw_only=True):
     is_erased: Annotated[bool, "whether it was withdrawn because the key of its payload was erased"] = False
     is_unreliable: IsUnreliable = False
     is_corrected: Annotated[bool, "whether an approver edited the job, or added a limit that may stop it"] = False
+    renamed: Renamed = {}
     is_given_up: Annotated[bool, "whether it expired because the desk could not process an input"] = False
     is_passed_on: Annotated[bool, "whether it was withdrawn because a model leaves it to the agent's user"] = False

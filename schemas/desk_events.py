@@ -257,6 +257,7 @@ class Comparison(Event, kw_only=True):
     compared_seq: ComparedSeq
     action: Action | None = None
     shares: Shares = []
+    counted: Annotated[list[Share], "what the sums have of the job already; `shares` replaces it"] = []
 
 
 class ComparisonAnswered(Event, kw_only=True):
@@ -268,6 +269,7 @@ class ComparisonAnswered(Event, kw_only=True):
     compared_seq: ComparedSeq
     same: Annotated[SameAction | None, "another job that does or did the same, if there is one"] = None
     totals: Annotated[list[Total], "the sums over the jobs of many agents"] = []
+    counted: Annotated[list[Share], "what the sums now have of the job"] = []
 
 
 class ActionEnded(Event, kw_only=True):
@@ -276,8 +278,9 @@ class ActionEnded(Event, kw_only=True):
     job_id: JobId
     agent_id: AgentId
     desk: DeskName
-    action: Action
+    action: Action | None = None
     outcome: JobOutcome
+    released: Annotated[list[Share], "what leaves the sums, because the job has certainly not run"] = []
 
 
 class Notice(Event, kw_only=True):

@@ -427,6 +427,9 @@ class Grant(Event, kw_only=True):
     context: Annotated[Sealed | None, "the intent's context, encrypted; only if the agent runs the job itself"] = None
     tool_hash: Annotated[str | None, "SHA-256 in hex of the MCP tool's definition, if the policy records one"] = None
     session: Annotated[Sealed | None, "the intent's session, encrypted; only if the agent runs the job itself"] = None
+    amount_usd: Annotated[float | None, "the amount if the policy converts it from a currency; -1 if that failed"] = (
+        None
+    )
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
     basis: GrantBasis = []
 

@@ -262,13 +262,12 @@ class Fact(msgspec.Struct, kw_only=True):
 
 
 class Share(msgspec.Struct, kw_only=True):
-    """What one job adds to a sum over the jobs of many agents."""
+    """What one job adds to the sum of a time window."""
 
     window: Annotated[str, "name of the time window, such as amount_usd_24h_over_tenant"]
     group: Annotated[str, "owner of the agent if the sum is one owner's, and the topics that share it"]
     amount: Annotated[int, "what the job adds, in millionths"]
-    slice: Annotated[int, "slice of the window that already has it; -1 for none"]
-    increase: Annotated[int, "by how much the amount has grown since it was counted, in millionths"] = 0
+    slice: Annotated[int, "slice of the window that has it; -1 if it is not counted yet"] = -1
 
 
 class Total(msgspec.Struct, kw_only=True):
@@ -276,7 +275,6 @@ class Total(msgspec.Struct, kw_only=True):
 
     window: Annotated[str, "name of the time window"]
     amount: Annotated[int, "the sum, in millionths"]
-    slice: Annotated[int, "slice of the window that has the job"]
 
 
 class SameAction(msgspec.Struct, kw_only=True):
@@ -313,6 +311,10 @@ class Threshold(msgspec.Struct, kw_only=True):
     approve: Annotated[int, "how many people must approve"] = 1
     deny: Annotated[int, "how many people must deny to end it"] = 1
     groups: Annotated[list[str], "queues and roles whose members count; empty: all reviewers"] = []
+    is_route: Annotated[
+        bool, "whether its one group is a queue to which the rule was routed; each such queue of a rule must approve"
+    ] = False
+    allows_same_person: Annotated[bool, "whether its approvers may also count for other groups"] = False
 
 
 class Permit(msgspec.Struct, kw_only=True):
@@ -334,6 +336,7 @@ class Scope(msgspec.Struct, kw_only=True):
     digests: Annotated[list[str], "its keyed hash; in a reading, also those of the wider scopes that cover it"]
     subject: Annotated[Sealed | None, "the address, program or folder, encrypted; in an offer like a title"] = None
     rules: Annotated[list[str], "in an offer: the rules that it lifts, each as layer/id@hash"] = []
+    queues: Annotated[list[str], "in an offer: the queues that those rules ask about this job"] = []
 
     @property
     def digest(self) -> str:

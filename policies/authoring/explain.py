@@ -29,7 +29,7 @@ from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.constraints import Constraints
-from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject
+from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject, evaluate
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, FactTest, compile_fact_tests
 from sluicegate.policies.rules.intents import IntentDocument
 from sluicegate.policies.rules.windows import parse_window
@@ -181,6 +181,15 @@ def collect_notes(
         notes.append("the intent has no `session: { workspace: ... }`, so no path counts as inside the workspace")
     if intent.session.request and not action.request_from:
         notes.append("the action has no `request_from`, so the user's request makes no target known")
+    subject = build_subject_from_file(policy, intent, overrides, level=level)
+    judgement = policy.judge(subject)
+    as_claimed = evaluate(policy.compute_residue(subject), subject.facts)
+    layers = {name for name, _, _ in _list_layers(bundle, subject.level)} | {DEFAULT_LAYER}
+    notes += [
+        f"`{rule.layer}/{rule.id}` applies because it would without the agent's own confidence and tags"
+        for rule in (judgement.observed or judgement).rules
+        if rule.layer in layers and rule not in as_claimed.rules
+    ]
     used_facts = {*policy.used_facts, *(window.fact for window in policy.windows)}
     for name in sorted(set(overrides) - used_facts):
         similar = find_nearest(name, used_facts, cutoff=0.8)
@@ -271,6 +280,7 @@ def _trace_layer(
 
 _EFFECT_STRICTER: Final = "counts, because it is stricter than the decision without it"
 _EFFECT_ADDS: Final = "adds its constraints"
+_EFFECT_JOINS: Final = "adds its constraints, and what it requires of an approval"
 _EFFECT_NONE: Final = "has no effect"
 
 
@@ -280,7 +290,7 @@ def _describe_effect(step: RuleStep, matched_rank: int) -> str:
     if rank >= _APPROVE:
         if rank > matched_rank:
             return _EFFECT_STRICTER
-        return _EFFECT_ADDS if rank == matched_rank else _EFFECT_NONE
+        return _EFFECT_JOINS if rank == matched_rank else _EFFECT_NONE
     return _EFFECT_ADDS if rank == _CONSTRAIN else _EFFECT_NONE
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, merge_permits
+from sluicegate.policies.people.thresholds import group_alternatives
 from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_permit_limits, find_reasons
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.records import Permit, RiskTier, TimeoutAction
@@ -57,7 +58,7 @@ def preview_request(
     """Describe the request that a judgement creates, or return None. ``timeout_sec`` is the default deadline."""
     if judgement.decision != "REQUIRE_APPROVAL":
         return None
-    requested = RequestedAction(subject.agent_id, subject.topic, frozenset(subject.risk_tags), subject.facts)
+    requested = RequestedAction.from_subject(subject)
     action = policy.get_action(subject.topic)
     settings = policy.requests.resolve_settings(
         judgement.rules, action, requested, timeout_may_approve=not judgement.errors
@@ -85,11 +86,12 @@ def _describe_approvers(rules: Iterable[RuleRef], settings: RequestSettings) -> 
             threshold for threshold in settings.thresholds if (threshold.layer, threshold.rule) == (rule.layer, rule.id)
         ]
         texts = [
-            f"{threshold.approve} of {_format_groups(threshold.groups, settings.queue)}" for threshold in thresholds
+            " or ".join(f"{one.approve} of {_format_groups(one.groups, settings.queue)}" for one in alternatives)
+            for alternatives in group_alternatives(thresholds)
         ]
         if not texts:  # a rule without thresholds needs one person
             texts = [f"1 of {_format_groups([], settings.queue)}"]
-        yield f"`{rule.layer}/{rule.id}`: {' or '.join(texts)}"
+        yield f"`{rule.layer}/{rule.id}`: {', and '.join(texts)}"
 
 
 def _format_groups(groups: list[str], queue: str) -> str:

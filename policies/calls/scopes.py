@@ -282,7 +282,7 @@ def _remove_amount(action: Action, payload: Any) -> Any:
         return payload
     payload = copy.deepcopy(payload)
     for path, value in [*iter_values(payload, action.facts[AMOUNT].steps)]:
-        if path and value.__class__ in (int, float):
+        if path and value.__class__ in (int, float, str):
             parent = payload
             for step in path[:-1]:
                 parent = parent[step]

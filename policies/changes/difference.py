@@ -97,6 +97,7 @@ _PROGRAMS: Final = build_widenings(
     gained=["files.*", "variables.*"],
 )
 _LAYER: Final = build_widenings(gained=["observed_topics"], none=["*"])
+_ACTIONS: Final = build_widenings(none=["version"])
 _HARMLESS: Final = build_widenings(none=["*"])
 
 
@@ -173,7 +174,7 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
         yield from diff_settings(SETTINGS, old, new, new_bundle.constraint_types)
     elif kind == "actions":
         yield from diff_actions(ACTIONS, old, new, _iter_all_rules(new_bundle))
-        yield from diff_values(DiffContext("actions", REST, _HARMLESS), *_omit_keys("actions", old, new))
+        yield from diff_values(DiffContext("actions", REST, _ACTIONS), *_omit_keys("actions", old, new))
     elif kind == "lists":
         yield from diff_lists(ACTIONS, old.get("lists", {}), new.get("lists", {}), old_bundle, new_bundle)
         yield from diff_values(DiffContext(quote_value(name), REST, _HARMLESS), *_omit_keys("lists", old, new))

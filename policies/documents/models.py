@@ -89,6 +89,8 @@ REQUEST_KEYS: Final = (
     "tier",
     "approvals",
     "thresholds",
+    "allow_same_person",
+    "working_hours",
     "extend_sec",
     "permit",
     "editable",
@@ -133,6 +135,10 @@ class Rule(StrictModel):
     """How many different people must approve. By default, one approval is enough."""
     thresholds: Annotated[list[ThresholdEntry], Field(min_length=1, max_length=THRESHOLDS_MAX)] | None = None
     """Alternative groups of people who can approve, in place of `approvals`. Meeting one threshold is enough."""
+    allow_same_person: bool | None = None
+    """Lets this rule's approvers also count for rules that name other queues or groups. By default they do not."""
+    working_hours: bool | None = None
+    """Counts the time until the deadline only while somebody who may decide is at work."""
     extend_sec: Seconds | None = None
     """The total number of seconds by which reviewers may extend the deadline."""
     permit: PermitEntry | Literal[False] | None = None
@@ -354,6 +360,9 @@ class BundleDocument(StrictModel):
     """
 
 
+Currency = Annotated[str, Field(pattern=r"^[A-Z]{3}$")]
+
+
 class FactEntry(StrictModel):
     """A value that rules can test, read from the payload. A plain string is shorthand for `path`."""
 
@@ -376,7 +385,16 @@ class FactEntry(StrictModel):
     max: float | None = None
     """The highest valid number. A higher number counts as missing."""
     only_if: dict[Path, str | int | bool] = {}
-    """Values that other payload paths must have, such as `currency: USD`. Otherwise the fact counts as missing."""
+    """Values that other payload paths must have, such as `kind: refund`. Otherwise the fact counts as missing."""
+    currency: Currency | None = None
+    """The currency of an amount, such as `EUR`.
+
+    The amount may then be a decimal string, and is converted to dollars.
+    """
+    currency_path: Path | None = None
+    """Where the payload names the amount's currency, in place of `currency`."""
+    minor_units: bool = False
+    """Whether the amount is in the minor unit of its currency, such as cents."""
 
     @model_validator(mode="before")
     @classmethod
@@ -385,7 +403,11 @@ class FactEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_aggregate(self) -> Self:
-        numeric_keys = sorted(self.model_fields_set & {"of_many", "min", "max"})
+        numeric_keys = sorted(
+            self.model_fields_set & {"of_many", "min", "max", "currency", "currency_path", "minor_units"}
+        )
+        if self.currency and self.currency_path:
+            raise InvalidValue("the fact has both `currency` and `currency_path`", "remove one of them")
         if self.kind is not None and numeric_keys:
             raise InvalidValue(f"`{numeric_keys[0]}` is for numbers, and this fact has a `kind`", "remove one of them")
         if self.kind is None and self.optional:
@@ -545,6 +567,8 @@ class ActionsDocument(StrictModel):
     Every matching entry adds its `risk_tags`, `facts`, `effects`, `targets`, `known_targets` and `references`. Each
     other key comes from the first matching entry that sets it, but `phrases` is on if any matching entry turns it on.
     """
+    exchange_rates: dict[Currency, Annotated[float, Field(gt=0, le=1e9)]] = {}
+    """The value of one unit of each currency in US dollars, such as `EUR: 1.10`."""
 
 
 class AgentKey(StrictModel):

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import datetime
 import zoneinfo
+from collections.abc import Iterator
 from typing import Annotated, Final, Literal
 
 from pydantic import Field
@@ -23,6 +24,8 @@ from sluicegate.files.models import StrictModel
 CLOCK: Final = r"^([01][0-9]|2[0-3]):[0-5][0-9]$"
 ZONE: Final = r"^[A-Za-z][A-Za-z0-9_+-]*(?:/[A-Za-z0-9_+-]+){0,2}$"
 DAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_ONE_DAY: Final = datetime.timedelta(days=1)
+_REPEATS_AFTER_MS: Final = 8 * 86_400_000
 
 
 class Hours(StrictModel):
@@ -57,6 +60,25 @@ class Hours(StrictModel):
             return today in self.days and self.begin <= clock < self.end
         yesterday = DAYS[local_time.weekday() - 1]
         return (today in self.days and clock >= self.begin) or (yesterday in self.days and clock < self.end)
+
+    def iter_spans(self, zone: datetime.tzinfo, from_ms: int, until_ms: int) -> Iterator[tuple[int, int]]:
+        """Yield the beginning and the end of each range within a period, in ms since the epoch."""
+
+        def to_ms(day: datetime.date, clock: str) -> int:
+            return int(datetime.datetime.combine(day, datetime.time.fromisoformat(clock), zone).timestamp()) * 1000
+
+        day = datetime.datetime.fromtimestamp(from_ms / 1000, zone).date() - _ONE_DAY
+        while (begin_ms := to_ms(day, self.begin)) < until_ms:
+            end_ms = to_ms(day if self.begin < self.end else day + _ONE_DAY, self.end)
+            if DAYS[day.weekday()] in self.days and end_ms > max(begin_ms, from_ms):
+                yield max(begin_ms, from_ms), min(end_ms, until_ms)
+            day += _ONE_DAY
+
+    def find_change_ms(self, zone: datetime.tzinfo, at_ms: int, until_ms: int) -> int | None:
+        """Return when these hours next begin or end, if that is not after ``until_ms``."""
+        is_within = self.contains_in(zone, at_ms)
+        minutes = range((at_ms // 60_000 + 1) * 60_000, min(until_ms, at_ms + _REPEATS_AFTER_MS) + 1, 60_000)
+        return next((time_ms for time_ms in minutes if self.contains_in(zone, time_ms) != is_within), None)
 
 
 def format_utc_time(at_ms: int) -> str:

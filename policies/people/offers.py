@@ -102,8 +102,7 @@ def can_decide(
     if is_barred(offer, person) or person in voters or terms.is_read_only(person):
         return False
     thresholds = _build_thresholds(terms, offer)
-    home_queue = offer.queues[0]
-    if thresholds.is_eligible(person, offer.queues, home_queue):
+    if thresholds.is_eligible(person):
         return True
     absent = [
         delegation.absent
@@ -111,9 +110,7 @@ def can_decide(
         if not delegation.queues or set(delegation.queues) & set(offer.queues)
     ]
     return any(
-        not is_barred(offer, principal)
-        and principal not in voters
-        and thresholds.is_eligible(principal, offer.queues, home_queue)
+        not is_barred(offer, principal) and principal not in voters and thresholds.is_eligible(principal)
         for principal in (*absent, *terms.list_represented(person, at_ms))
     )
 
@@ -128,7 +125,7 @@ def _build_thresholds(terms: DeskTerms, offer: Offer) -> Thresholds:
     rules = [
         RuleRef(layer=layer, id=rule, content_hash="", decision="REQUIRE_APPROVAL") for layer, _, rule in rule_parts
     ]
-    return Thresholds(terms, rules, offer.thresholds)
+    return Thresholds(terms, rules, offer.thresholds, offer.queues)
 
 
 def has_free_claim_slot(terms: DeskTerms, offer: Offer) -> bool:

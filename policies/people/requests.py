@@ -17,20 +17,26 @@ These defaults follow the section "No timeout handling" of the article.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 import msgspec
+import rfc8785
+from msgspec.structs import replace
 
 from sluicegate.policies.documents.desk import APPROVALS_MAX, PERMIT_SEC_MAX
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.policies.rules.evaluate import FactValue, find_missing_facts
+from sluicegate.policies.rules.claims import find_sure_confidence, remove_doubt
+from sluicegate.policies.rules.evaluate import FactValue, Subject, can_all_fail, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.queue_renames import rename_queues
 from sluicegate.schemas.records import Ask, Permit, RiskTier, RuleRef, Threshold, TimeoutAction
 
 if TYPE_CHECKING:
+    from pydantic import BaseModel
+
     from sluicegate.policies.documents.desk import ContractDocument
     from sluicegate.policies.documents.models import Rule
     from sluicegate.policies.rules.actions import Action
@@ -80,6 +86,10 @@ class RuleSettings(msgspec.Struct, frozen=True):
     permits_any_arguments: bool = False
     user_confirms: bool | str = False
     first_reviewer: str | None = None
+    allows_same_person: bool = False
+    counts_working_hours: bool = False
+    defers_to_rules: bool = False
+    """Whether the people of the job's other rules take the place of the default queue, as for an `ask`."""
 
     def resolve_on_timeout(self, implied: TimeoutAction) -> TimeoutAction:
         """Return what happens after the deadline. ``implied`` is the default that follows from the action's tier.
@@ -88,15 +98,22 @@ class RuleSettings(msgspec.Struct, frozen=True):
         """
         return self.on_timeout or ("escalate" if self.any_of and implied == "approve" else implied)
 
-    def get_quorums(self, queue: str | None) -> tuple[Quorum, ...]:
-        """Return the alternative quorums of the rule; empty if any one eligible person is enough.
 
-        ``queue`` is the request's queue. Pass None if people from outside that queue may decide too. A rule with a
-        `route` then gets a quorum that only the people of that route can meet.
-        """
-        if self.any_of or self.route is None or self.route == queue:
-            return self.any_of
-        return (Quorum(groups=(self.route,)),)
+class Requirement(msgspec.Struct, frozen=True, array_like=True):
+    """What one rule asks of one job. An approval counts again, after an edit or a new policy, only for an equal one.
+
+    ``rule`` identifies the rule and its content, apart from the people whom it names. ``queue`` is where it sends the
+    job, and one of ``any_of`` must be met. A quorum without groups is met by the people of that queue.
+    """
+
+    rule: str
+    queue: str
+    any_of: tuple[Quorum, ...]
+
+    def rename(self, renamed: Mapping[str, str]) -> Requirement:
+        """Return the same requirement after these queues were renamed."""
+        any_of = (replace(one, groups=tuple(rename_queues(one.groups, renamed))) for one in self.any_of)
+        return Requirement(self.rule, renamed.get(self.queue, self.queue), tuple(any_of))
 
 
 class RequestSettings(msgspec.Struct, frozen=True):
@@ -108,6 +125,7 @@ class RequestSettings(msgspec.Struct, frozen=True):
     timeout_sec: int | None
     thresholds: list[Threshold]
     extension_sec: int
+    counts_working_hours: bool = False
 
 
 class RequestedAction(msgspec.Struct, frozen=True):
@@ -117,6 +135,12 @@ class RequestedAction(msgspec.Struct, frozen=True):
     topic: str
     tags: frozenset[str]
     facts: Mapping[str, FactValue]
+    claimed_tags: frozenset[str] = frozenset()
+
+    @classmethod
+    def from_subject(cls, subject: Subject) -> RequestedAction:
+        """Return the action of a judged job."""
+        return cls(subject.agent_id, subject.topic, frozenset(subject.risk_tags), subject.facts, subject.claimed_tags)
 
 
 class _Route(msgspec.Struct, frozen=True):
@@ -125,19 +149,22 @@ class _Route(msgspec.Struct, frozen=True):
     agents: tuple[Glob, ...]
     queue: str
 
-    def matches(self, requested: RequestedAction) -> bool:
-        """Return whether the route applies. A missing declared fact does not match."""
+    def matches(self, requested: RequestedAction) -> bool | None:
+        """Return whether the route applies; None if that depends on a missing fact."""
         if not self.match.matches(requested.topic, requested.tags):
             return False
         if self.agents and not any(glob.matches(requested.agent_id) for glob in self.agents):
             return False
-        return find_missing_facts(self.tests, requested.facts) == ()
+        missing = find_missing_facts(self.tests, requested.facts)
+        return None if missing else missing is not None
 
 
 class RequestPolicy:
     """The settings for requests in a snapshot. Rules are added while the snapshot is compiled."""
 
-    def __init__(self, contract: ContractDocument | None) -> None:
+    def __init__(self, contract: ContractDocument | None, listed_queues: Collection[str]) -> None:
+        self._listed_queues = listed_queues
+        self._contents: dict[str, str] = {}
         self._rules: dict[_RuleKey, RuleSettings] = {}
         self._routing: Mapping[str, str] = {} if contract is None else contract.routing
         self._routes = tuple(
@@ -149,24 +176,74 @@ class RequestPolicy:
             )
             for entry in (() if contract is None else contract.routes)
         )
+        self._sure_confidence = find_sure_confidence(test for route in self._routes for test in route.tests)
         self.used_facts = frozenset(test.fact for route in self._routes for test in route.tests)
         """The facts that decide the queue of a request."""
+        self.references = {f"category {category}": queue for category, queue in self._routing.items()}
+        """The queue that each category, route and rule names."""
+        for entry in () if contract is None else contract.routes:
+            self.references[_hash_content(entry, "queue")] = entry.queue
 
     def add_rule(self, ref: RuleRef, rule: Rule) -> None:
         """Add the request settings of a rule."""
         settings = _settings_from_rule(rule)
+        if rule.route or rule.thresholds:
+            self._contents[ref.key] = f"{ref.layer}/{_hash_content(rule, 'id', 'reason', 'route', 'thresholds')}"
+        if rule.route:  # a rule without an id is named by its position, which another rule may take
+            self.references[f"rule {ref.layer}/{rule.id}" if rule.id else self._contents[ref.key]] = rule.route
         if settings != RuleSettings():
             self._rules[ref.layer, ref.id, ref.content_hash] = settings
 
-    def choose_queue(self, requested: RequestedAction, category: str | None) -> str:
-        """Choose the queue for a request without a `route`: by the contract's routes, by category, or the default."""
-        by_route = next((route.queue for route in self._routes if route.matches(requested)), None)
-        by_category = None if category is None else self._routing.get(category)
-        return by_route or by_category or self._routing.get(DEFAULT_QUEUE, DEFAULT_QUEUE)
+    def _iter_possible_queues(self, requested: RequestedAction, category: str | None) -> Iterator[str | None]:
+        """Yield each queue that the contract can choose for some value of the missing facts; None for its default."""
+        open_matches = []
+        for route in self._routes:
+            if (matches := route.matches(requested)) is not False:
+                yield route.queue
+                if matches:
+                    return
+                open_matches.append(route.tests)
+        if can_all_fail(open_matches, requested.facts):
+            yield self._routing.get(category or "")
+
+    def _list_contract_queues(self, action: Action, requested: RequestedAction) -> list[str | None]:
+        all_tags = requested.tags, requested.tags - requested.claimed_tags
+        all_facts = requested.facts, remove_doubt(requested.facts, self._sure_confidence)
+        variants = (replace(requested, tags=tags, facts=facts) for tags in all_tags for facts in all_facts)
+        return [*dict.fromkeys(queue for one in variants for queue in self._iter_possible_queues(one, action.category))]
+
+    @property
+    def _default_queue(self) -> str:
+        return self._routing.get(DEFAULT_QUEUE, DEFAULT_QUEUE)
+
+    def list_requirements(self, rule: RuleRef, action: Action, requested: RequestedAction) -> list[Requirement]:
+        """Return what a rule asks of a job: one requirement for each queue to which the job may have to go."""
+        settings = self.get_rule_settings(rule)
+        queues = [settings.route] if settings.route else self._list_contract_queues(action, requested)
+        content = self._contents.get(rule.key, rule.key)
+        return [Requirement(content, queue or self._default_queue, settings.any_of) for queue in queues]
+
+    def list_unmet(
+        self, rules: Sequence[RuleRef], action: Action, requested: RequestedAction, met: Container[Requirement]
+    ) -> list[RuleRef]:
+        """Return the rules that must still ask about a job for which these requirements were ``met`` earlier.
+
+        Only one request can tell that different people have approved. If that is needed, all rules ask again.
+        """
+        unmet = [
+            rule for rule in rules if not all(one in met for one in self.list_requirements(rule, action, requested))
+        ]
+        if 0 < len(unmet) < len(rules):
+            thresholds = self.resolve_settings(rules, action, requested).thresholds
+            if len({frozenset(one.groups) for one in thresholds if one.groups and not one.allows_same_person}) > 1:
+                return [*rules]
+        return unmet
 
     def choose_queue_and_tier(self, action: Action, requested: RequestedAction) -> tuple[str, RiskTier]:
         """Return the queue and the tier of a request that no rule has created."""
-        return self.choose_queue(requested, action.category), compute_tier(action, requested)
+        by_route = next((route.queue for route in self._routes if route.matches(requested)), None)
+        queue = by_route or self._routing.get(action.category or "") or self._default_queue
+        return queue, compute_tier(action, requested)
 
     def select_routing_facts(self, facts: Mapping[str, FactValue]) -> dict[str, FactValue]:
         """Return the subset of facts that determines the queue and tier of requests about the same action."""
@@ -189,8 +266,7 @@ class RequestPolicy:
         """
         by_layer = layer_settings or {}
         rule_settings = [(rule, by_layer.get(rule.layer) or self.get_rule_settings(rule)) for rule in rules]
-        first_route = next((settings.route for _, settings in rule_settings if settings.route), None)
-        queue = first_route or self.choose_queue(requested, action.category)
+        queue, thresholds = self._resolve_people(rule_settings, self._list_contract_queues(action, requested))
         action_tier = compute_tier(action, requested)
         tier = max(
             (settings.tier or action_tier for _, settings in rule_settings), key=TIERS.index, default=action_tier
@@ -203,27 +279,43 @@ class RequestPolicy:
         if on_timeout == "approve" and (tier == "high" or not timeout_may_approve):
             on_timeout = "deny" if tier == "high" else "escalate"
         timeouts = [settings.timeout_sec for _, settings in rule_settings if settings.timeout_sec is not None]
-        # If one rule names people outside the queue, the rule that chose the queue needs an explicit quorum too.
-        # Otherwise an approval by one of those people would satisfy both rules.
-        names_outsiders = any(
-            quorum.groups not in ((), (queue,))
-            for _, settings in rule_settings
-            for quorum in settings.get_quorums(queue)
-        )
         return RequestSettings(
             queue=queue,
             tier=tier,
             on_timeout=on_timeout,
-            timeout_sec=min(timeouts, default=None),
-            thresholds=[
-                Threshold(
-                    layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=list(quorum.groups)
-                )
-                for rule, settings in rule_settings
-                for quorum in settings.get_quorums(None if names_outsiders else queue)
-            ],
+            # If silence approves, the longest time to object is the strictest.
+            timeout_sec=max(timeouts, default=None) if on_timeout == "approve" else min(timeouts, default=None),
+            thresholds=thresholds,
             extension_sec=min((settings.extension_sec for _, settings in rule_settings), default=0),
+            counts_working_hours=any(settings.counts_working_hours for _, settings in rule_settings),
         )
+
+    def _resolve_people(
+        self, rules: Sequence[tuple[RuleRef, RuleSettings]], by_contract: Sequence[str | None]
+    ) -> tuple[str, list[Threshold]]:
+        """Return a request's first queue and its thresholds. No rule's people depend on another layer."""
+        routes = [settings.route for _, settings in rules if settings.route]
+        first = next(filter(None, [*routes, *by_contract]), self._default_queue)
+        has_named_people = any(one.route or any(quorum.groups for quorum in one.any_of) for _, one in rules)
+        thresholds: list[Threshold] = []
+        implicit: list[Threshold] = []
+        for rule, settings in rules:
+            for quorum in settings.any_of or (Quorum(),):
+                base = Threshold(layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny)
+                base.groups, base.allows_same_person = [*quorum.groups], settings.allows_same_person
+                own = [base] if quorum.groups else []
+                for named in [] if own else [settings.route] if settings.route else by_contract:
+                    queue = named or (None if settings.defers_to_rules and has_named_people else self._default_queue)
+                    # Everybody serves a queue that is not listed, so any approval satisfies it.
+                    if queue is not None and (settings.route or queue in self._listed_queues):
+                        is_shared = settings.allows_same_person or named is None
+                        own.append(replace(base, groups=[queue], is_route=True, allows_same_person=is_shared))
+                thresholds += own or ([base] if settings.any_of else [])
+                implicit += [] if settings.any_of else own
+        if all(not one.groups or (one.is_route and one.groups == [first]) for one in thresholds):
+            # Only one queue is asked, so "one person of the request's queue" needs no threshold.
+            thresholds = [one for one in thresholds if one not in implicit]
+        return first, thresholds
 
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
         """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""
@@ -249,23 +341,26 @@ def settings_from_ask(ask: Ask, *, by_policy: bool) -> RuleSettings:
     on_timeout: TimeoutAction | None = "escalate" if ask.on_timeout == "approve" else ask.on_timeout
     if not by_policy and on_timeout == "escalate":
         on_timeout = None  # the default for the action; whether a timeout may approve is decided elsewhere
+    if not by_policy and ask.timeout_sec is not None:
+        on_timeout = "deny"  # otherwise an agent could skip a queue with a deadline of one second
     return RuleSettings(
         timeout_sec=ask.timeout_sec if by_policy else None,
         on_timeout=on_timeout,
         any_of=(Quorum(approve=min(ask.approvals, APPROVALS_MAX)),) if ask.approvals > 1 else (),
+        defers_to_rules=True,
     )
 
 
 def compute_tier(action: Action, requested: RequestedAction) -> RiskTier:
     """Return the risk tier of an action, by its tags, its amount and whether it is reversible.
 
-    Tier low needs `reversible: true` in `actions.yaml`. A declared amount that is missing is never low.
+    Tier low needs `reversible: true` in `actions.yaml`. A declared amount that is missing could be of any size.
     """
     amount = requested.facts.get(AMOUNT, 0.0)
-    if action.reversible is False or requested.tags & HIGH_TAGS or (amount is not None and amount >= HIGH_USD):
+    if action.reversible is False or requested.tags & HIGH_TAGS or amount is None or amount >= HIGH_USD:
         return "high"
-    is_small = amount is not None and amount < LOW_USD
-    harmless = bool(requested.tags) and requested.tags <= LOW_TAGS
+    is_small = amount < LOW_USD
+    harmless = bool(requested.tags - requested.claimed_tags) and requested.tags <= LOW_TAGS
     return "low" if action.reversible and is_small and harmless else "medium"
 
 
@@ -316,15 +411,19 @@ def check_permit(chosen: Permit, maximum: Permit) -> str | None:
     return f"the rules allow {', '.join(exceeded)}; ask for that or less" if exceeded else None
 
 
+def _hash_content(entry: BaseModel, *ignored_keys: str) -> str:
+    content = entry.model_dump(mode="json", exclude={*ignored_keys}, exclude_unset=True)
+    return derive_id("content", rfc8785.dumps(content).decode())
+
+
 def _settings_from_rule(rule: Rule) -> RuleSettings:
     any_of: tuple[Quorum, ...] = ()
-    route = (rule.route,) if rule.route else ()
     if rule.thresholds is not None:
         any_of = tuple(
-            Quorum(threshold.approve, threshold.deny, tuple(threshold.groups or route)) for threshold in rule.thresholds
+            Quorum(threshold.approve, threshold.deny, tuple(threshold.groups or ())) for threshold in rule.thresholds
         )
     elif rule.approvals is not None:
-        any_of = (Quorum(approve=rule.approvals, groups=route),)
+        any_of = (Quorum(approve=rule.approvals),)
     permit = rule.permit
     permit_limits = None
     if permit:
@@ -342,4 +441,6 @@ def _settings_from_rule(rule: Rule) -> RuleSettings:
         permits_any_arguments=bool(permit and permit.any_arguments),
         user_confirms=rule.user_confirms or False,
         first_reviewer=rule.first_reviewer,
+        allows_same_person=bool(rule.allow_same_person),
+        counts_working_hours=bool(rule.working_hours),
     )

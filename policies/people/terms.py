@@ -10,8 +10,7 @@
 The desk, the web UI and oversight all use `DeskTerms`, so they apply the same rules. The limits follow
 "Approve-everything gates" and the reviewer operations contract in the article.
 
-Working hours are ignored here. A verdict counts at any time, and the desk's step must not depend on a database of time
-zones.
+A verdict counts at any time, so working hours are ignored here. `shifts.py` deals with them.
 """
 
 from __future__ import annotations
@@ -165,7 +164,19 @@ class DeskTerms:
 
     def is_away(self, person: str, at_ms: int, until_ms: int = 0) -> bool:
         """Return whether a person is away at a time, and from then until ``until_ms``."""
-        return any(absence.begin_ms <= at_ms < absence.end_ms >= until_ms for absence in self._away.get(person, ()))
+        back_at_ms = at_ms
+        for absence in sorted(self.list_absences(person), key=lambda absence: absence.begin_ms):
+            if absence.begin_ms <= back_at_ms < absence.end_ms:
+                back_at_ms = absence.end_ms
+        return at_ms < back_at_ms >= until_ms
+
+    def list_absences(self, person: str) -> tuple[Absence, ...]:
+        """Return all absences of a person."""
+        return self._away.get(person, ())
+
+    def find_next_absence_ms(self, at_ms: int) -> int:
+        """Return when the next absence of anybody begins; 0 if none does."""
+        return min((one.begin_ms for own in self._away.values() for one in own if one.begin_ms > at_ms), default=0)
 
     def is_read_only(self, person: str) -> bool:
         """Return whether a person is an auditor, who may read but not decide."""

@@ -135,6 +135,7 @@ class Actions:
     def __init__(self, document: ActionsDocument, observed_topics: Sequence[str] = ()) -> None:
         self._observed_globs = tuple(map(Glob, observed_topics))
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
+        self._exchange_rates = document.exchange_rates
         self._cache: dict[str, Action] = {}
         self.pools: tuple[str, ...] = tuple(
             sorted({DEFAULT_POOL, *(entry.effective_pool for entry in document.actions if entry.effective_pool)})
@@ -169,7 +170,7 @@ class Actions:
             if entry.is_only_title:  # a title-only entry must not remove its topics from a shared count
                 continue
             group = hash_topic_group(entry.topics)
-            facts.update({name: compile_fact(fact) for name, fact in entry.facts.items()})
+            facts.update({name: compile_fact(fact, self._exchange_rates) for name, fact in entry.facts.items()})
             groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
         schema = _get_first_value(matching, "payload_schema")
         target = _get_first_value(matching, "target")

@@ -20,6 +20,7 @@ import msgspec
 
 from sluicegate.policies.rules.conditions import TextValue, normalize_entries
 from sluicegate.policies.rules.evaluate import FactValue
+from sluicegate.policies.rules.money import Money, compile_money
 from sluicegate.policies.rules.windows import SUM_MAX
 from sluicegate.schemas.paths import ALL_ENTRIES, compile_path, read_all, read_path
 
@@ -42,7 +43,7 @@ class DeclaredFact(msgspec.Struct, frozen=True):
     """A compiled fact whose value is a number or a boolean.
 
     ``of_many`` says how to combine the values if the path finds several. ``low`` and ``high`` are the valid range.
-    ``only_if`` lists the values that other paths must have, such as the currency of an amount.
+    ``only_if`` lists the values that other paths must have, and ``money`` converts an amount to US dollars.
     """
 
     steps: PathSteps
@@ -50,6 +51,7 @@ class DeclaredFact(msgspec.Struct, frozen=True):
     low: float | None = 0
     high: float | None = None
     only_if: tuple[tuple[PathSteps, Any], ...] = ()
+    money: Money | None = None
 
     def extract(self, payload: Any) -> FactValue:
         """Return the fact's number or boolean; None if it is missing, of another type, or out of range.
@@ -59,13 +61,16 @@ class DeclaredFact(msgspec.Struct, frozen=True):
         if not _has_values(payload, self.only_if):
             return None
         if self.of_many is None:
-            return self._validate(read_path(payload, self.steps))
-        values = [self._validate(value) for value in read_all(payload, self.steps)]
+            return self._read(read_path(payload, self.steps), payload)
+        values = [self._read(value, payload) for value in read_all(payload, self.steps)]
         if any(value is None or value.__class__ is bool for value in values):
             return None
         if not values:
             return 0 if self.of_many == "sum" else None
         return self._validate(_AGGREGATES[self.of_many](values))
+
+    def _read(self, value: Any, payload: Any) -> FactValue:
+        return self._validate(self.money.to_usd(value, payload) if self.money else value)
 
     def _validate(self, value: Any) -> FactValue:
         """Return the value, clamped to the range that time windows support, or None if it is invalid."""
@@ -121,9 +126,10 @@ def iter_values(value: Any, steps: PathSteps, path: PathSteps = ()) -> Iterator[
         yield path, UNREADABLE
 
 
-def compile_fact(entry: FactEntry) -> DeclaredFact | TextFact:
+def compile_fact(entry: FactEntry, exchange_rates: Mapping[str, float]) -> DeclaredFact | TextFact:
     """Compile an entry of `facts` in `actions.yaml`."""
     conditions = tuple((compile_path(path), expected) for path, expected in sorted(entry.only_if.items()))
     if entry.kind is not None:
         return TextFact(compile_path(entry.path), entry.kind, entry.optional, conditions)
-    return DeclaredFact(compile_path(entry.path), entry.of_many, entry.min, entry.max, conditions)
+    money = compile_money(entry, exchange_rates)
+    return DeclaredFact(compile_path(entry.path), entry.of_many, entry.min, entry.max, conditions, money)

@@ -18,12 +18,14 @@ order:
 1. The first rule whose facts are all known and match is the layer's match. The layer stops there.
 2. A rule is *open* if none of its comparisons fails, but a declared fact is missing or unreadable. The layer continues.
    An open `require_approval` or `deny` counts if it is stricter than the layer's match, or if there is no match. If it
-   is exactly as strict as the match, it only adds its constraints. An open `allow_with_constraints` also only adds its
-   constraints, and an open `allow` has no effect.
+   is exactly as strict as the match, it adds its constraints, and is named only if it asks on other terms, such as
+   other approvers. An open `allow_with_constraints` only adds its constraints, and an open `allow` has no effect.
 3. A rule that raises an error counts as `require_approval`. The layer continues, so that an error never hides a later
    denial.
 
 The strictest decision of all layers wins. The constraints of all rules that count are merged to the strictest values.
+The default applies if no rule counts. If only open rules count, and all of them could fail, it is treated as one of
+them.
 """
 
 from __future__ import annotations
@@ -80,6 +82,8 @@ class Subject(msgspec.Struct, frozen=True):
     effects: tuple[Effect, ...] = ()
     is_unread: bool = False
     """Whether the payload could not be read. A person must then approve the job."""
+    claimed_tags: frozenset[str] = frozenset()
+    """Those of ``risk_tags`` that only the agent has given."""
 
 
 class Judgement(msgspec.Struct, frozen=True):
@@ -106,6 +110,8 @@ class ResidualRule(msgspec.Struct, frozen=True):
     rank: int
     tests: tuple[FactTest, ...]
     constraints: Constraints
+    terms: str = ""
+    """A text that is equal for rules whose approval requests have the same settings."""
 
 
 class Residue(msgspec.Struct, frozen=True):
@@ -121,7 +127,7 @@ class Residue(msgspec.Struct, frozen=True):
 class _Tally:
     """Accumulates the strictest rank, the deciding rules, constraints, missing facts and errors over all layers."""
 
-    __slots__ = ("constraining_rules", "constraints", "deciding_rules", "errors", "missing", "rank")
+    __slots__ = ("constraining_rules", "constraints", "deciding_rules", "errors", "missing", "open_rules", "rank")
 
     def __init__(self) -> None:
         self.rank = _ABSTAINS
@@ -130,6 +136,7 @@ class _Tally:
         self.constraints: list[Constraints] = []
         self.missing: set[str] = set()
         self.errors: list[RuleError] = []
+        self.open_rules: list[ResidualRule] = []
 
     def count(self, ref: RuleRef, rank: int, constraints: Constraints) -> None:
         if rank > self.rank:
@@ -143,11 +150,12 @@ class _Tally:
 def evaluate(residue: Residue, facts: Mapping[str, FactValue]) -> Judgement:
     """Return the judgement for these facts. Never raises because of a fact or a rule."""
     tally = _Tally()
-    for layer in residue.layers:
-        _evaluate_layer(layer, facts, tally)
+    matches = [_evaluate_layer(layer, facts, tally) for layer in residue.layers]
+    default = residue.default
     if tally.rank == _ABSTAINS:
-        default = residue.default
         tally.count(default.ref, default.rank, default.constraints)
+    elif tally.open_rules and not any(matches) and can_all_fail([rule.tests for rule in tally.open_rules], facts):
+        _count_unless_alike(default, tally.open_rules, tally)
     rules = tally.deciding_rules
     if tally.constraining_rules:
         # An open rule adds constraints but no strictness, except that a plain ALLOW becomes ALLOW_WITH_CONSTRAINTS.
@@ -173,8 +181,8 @@ def join_reasons(rules: Sequence[RuleRef]) -> str:
     return "; ".join(dict.fromkeys(ref.reason or f"rule {ref.id}" for ref in rules))
 
 
-def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue], tally: _Tally) -> None:
-    """Add a layer's match, its open rules and its errors to the tally, as the module's docstring describes."""
+def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue], tally: _Tally) -> bool:
+    """Add a layer's match, its open rules and its errors to the tally. Return whether the layer has a match."""
     open_rules: list[ResidualRule] | None = None
     matched_rule: ResidualRule | None = None
     for rule in layer:
@@ -193,17 +201,46 @@ def _evaluate_layer(layer: Sequence[ResidualRule], facts: Mapping[str, FactValue
         matched_rule = rule
         break
     # An open rule can make the layer stricter than its match, but never less strict.
-    floor = _ABSTAINS if matched_rule is None else matched_rule.rank
+    matches = [] if matched_rule is None else [matched_rule]
     for rule in open_rules or ():
-        if rule.rank >= _APPROVE and rule.rank > floor:
-            tally.count(rule.ref, rule.rank, rule.constraints)
+        tally.open_rules.append(rule)
+        if rule.rank >= _APPROVE:
+            _count_unless_alike(rule, matches, tally)
         elif rule.rank == _CONSTRAIN:
             tally.constraining_rules.append(rule.ref)
             tally.constraints.append(rule.constraints)
-        elif rule.rank >= _APPROVE and rule.rank == floor:
-            tally.constraints.append(rule.constraints)
-    if matched_rule is not None:
-        tally.count(matched_rule.ref, matched_rule.rank, matched_rule.constraints)
+    for rule in matches:
+        tally.count(rule.ref, rule.rank, rule.constraints)
+    return bool(matches)
+
+
+def _count_unless_alike(rule: ResidualRule, counted: Sequence[ResidualRule], tally: _Tally) -> None:
+    """Count a rule that may apply. If it requires the same as one that is counted anyway, add only its constraints."""
+    if (rule.rank, rule.terms) in [(other.rank, other.terms) for other in counted]:
+        tally.constraints.append(rule.constraints)
+    else:
+        tally.count(rule.ref, rule.rank, rule.constraints)
+
+
+def can_all_fail(open_matches: Sequence[Sequence[FactTest]], facts: Mapping[str, FactValue]) -> bool:
+    """Return False if one of these open matches holds whatever the value of one missing fact is.
+
+    For example, each amount is above 100 or below 101. Comparisons are strict, so if some number fails all matches,
+    one of their thresholds does too.
+    """
+    candidates: dict[str, list[FactValue]] = {}
+    for tests in open_matches:
+        for test in tests:
+            if find_missing_facts([test], facts):
+                candidates.setdefault(test.fact, []).extend(
+                    (True, False) if test.operator == "is" else [test.threshold]
+                )
+
+    def has_match(fact: str, value: FactValue) -> bool:
+        assumed = {**facts, fact: value}
+        return any(find_missing_facts(tests, assumed) == () for tests in open_matches)
+
+    return not any(all(has_match(fact, value) for value in values) for fact, values in candidates.items())
 
 
 def find_missing_facts(tests: Sequence[FactTest], facts: Mapping[str, Any]) -> list[str] | tuple[()] | None:

@@ -35,6 +35,8 @@ MILLIONTHS: Final = 1_000_000
 """A sum is kept in whole millionths."""
 SUM_MAX: Final = 2**63 - 1
 """The largest sum, in millionths. A sum that reaches it counts as `OVERFLOW_VALUE`."""
+_SLICE_MAX: Final = 2**64 - 1
+"""A slice can hold more than that, so that one absurd amount can be taken out again."""
 OVERFLOW_VALUE: Final = 2.0**70
 """The value of a sum that has overflowed. It is larger than any threshold in a policy file."""
 
@@ -124,5 +126,12 @@ def add_to_window(slices: Slices, window: Window, at_ms: int, amount: int) -> Sl
     current = at_ms // window.slice_ms
     oldest = get_oldest_slice(window, at_ms)
     live_slices = {number: slice_sum for number, slice_sum in slices.items() if number >= oldest}
-    live_slices[current] = min(SUM_MAX, live_slices.get(current, 0) + amount)
+    live_slices[current] = min(_SLICE_MAX, live_slices.get(current, 0) + amount)
     return live_slices
+
+
+def remove_from_window(slices: Slices, number: int, amount: int) -> Slices:
+    """Return the slices without an amount that was added to one of them. A slice that has overflowed stays full."""
+    if slices.get(number, _SLICE_MAX) == _SLICE_MAX:
+        return slices
+    return slices | {number: max(0, slices[number] - amount)}

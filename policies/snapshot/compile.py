@@ -51,6 +51,7 @@ from sluicegate.policies.people.requests import RequestPolicy
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.actions import DEFAULT_POOL, Action, Actions, put_in_cache
 from sluicegate.policies.rules.anomaly import Sketch, read_baseline
+from sluicegate.policies.rules.claims import find_sure_confidence, iter_unclaimed, join_judgements
 from sluicegate.policies.rules.conditions import AGENT_FACTS, CompiledCondition
 from sluicegate.policies.rules.constraints import (
     Constraints,
@@ -77,6 +78,7 @@ from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.probe_events import Score
+from sluicegate.schemas.queue_renames import QueueLayout
 from sluicegate.schemas.records import DecisionKind, Permit, RuleError, RuleRef
 from sluicegate.schemas.snapshot_parts import Parts, compute_digest
 
@@ -161,7 +163,7 @@ class CompiledPolicy:
         self.desk = DeskTerms(bundle.contract, bundle.reviewers, probes=bundle.probes.probes if bundle.probes else None)
         """Who may decide according to the policy files, and their limits. `Control.desk` adds OIDC logins."""
         self._reviewers_document, self.token_issuer = bundle.reviewers, bundle.agents.oidc
-        self.requests = RequestPolicy(bundle.contract)
+        self.requests = RequestPolicy(bundle.contract, bundle.reviewers.queues)
         """The settings of requests."""
         self.sign_off: docs.SignOff | None = settings.sign_off
         self.break_glass: docs.BreakGlass | None = settings.break_glass
@@ -218,7 +220,7 @@ class CompiledPolicy:
 
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
-        judgement = self._judge_by_rules(subject)
+        judgement = self._judge_with_and_without_claims(subject)
         agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
         is_suspect = subject.has_redaction_mark or subject.is_unread
@@ -233,6 +235,24 @@ class CompiledPolicy:
                 # `observed` stays None if nothing is in observe mode.
                 judgement = msgspec.structs.replace(enforced, observed=judgement.observed and full_judgement)
         return judgement
+
+    def _judge_with_and_without_claims(self, subject: Subject) -> Judgement:
+        judgement = self._judge_by_rules(subject)
+        for unclaimed in iter_unclaimed(subject, self._sure_confidence):
+            other = self._judge_by_rules(unclaimed)
+            # A policy that gives an action no tags relies on the agent's, so it means them to replace its fallback.
+            relies_on_tags = subject.risk_tags and not unclaimed.risk_tags
+            if not (relies_on_tags and all(map(self._is_fallback, other.rules))):
+                judgement = join_judgements(judgement, other, self._rules_by_key, self.constraint_types)
+        return judgement
+
+    @cached_property
+    def _sure_confidence(self) -> float:
+        return find_sure_confidence(test for rule in self._rules_by_key.values() for test in rule.tests)
+
+    def _is_fallback(self, ref: RuleRef) -> bool:
+        settings = self.requests.get_rule_settings(ref)
+        return not (self._rules_by_key.get(ref.key, self._default).tests or settings.route or settings.any_of)
 
     def _judge_by_rules(self, subject: Subject) -> Judgement:
         level = subject.level if self._levels is not None else 0
@@ -342,9 +362,31 @@ class CompiledPolicy:
     @cached_property
     def rule_keys(self) -> frozenset[str]:
         """The `key` of each rule, and that of the default."""
+        return frozenset(self._rules_by_key)
+
+    @cached_property
+    def _rules_by_key(self) -> Mapping[str, ResidualRule]:
         layers = (*self._layers, *(self._levels or {}).values())
-        refs = [self._default.ref, *(compiled.rule.ref for layer in layers for compiled in layer.rules)]
-        return frozenset(ref.key for ref in refs)
+        rules = [self._default, *(compiled.rule for layer in layers for compiled in layer.rules)]
+        return {rule.ref.key: rule for rule in rules}
+
+    @cached_property
+    def queue_layout(self) -> QueueLayout:
+        """The queues and what names them, from which the desk tells that a queue was renamed."""
+        queues = sorted(self._reviewers_document.queues.items())
+        return QueueLayout(
+            {name: [*queue.members] for name, queue in queues},
+            {name: queue.escalates_to for name, queue in queues if queue.escalates_to},
+            dict(sorted(self.requests.references.items())),
+        )
+
+    @cached_property
+    def _time_facts(self) -> list[tuple[StaticMatch, str]]:
+        return [(match, fact) for match, fact in self._iter_used_facts() if fact in self.between]
+
+    def get_time_windows(self, topic: str) -> dict[str, Hours]:
+        """Return the entries of `between` on which a decision about this job topic can depend."""
+        return {fact: self.between[fact] for match, fact in self._time_facts if match.matches_topic(topic)}
 
     def is_score_current(self, score: Score) -> bool:
         """Return whether a model's score belongs to this policy, which must have the same model and the same rule."""
@@ -551,11 +593,12 @@ class CompiledPolicy:
             layer=layer, id=rule.id or name, content_hash=content_hash(raw_rule), decision=decision, reason=rule.reason
         )
         self.requests.add_rule(ref, rule)
+        terms = rule.model_dump_json(include={*docs.REQUEST_KEYS}, exclude_none=True)[1:-1]
         if rule.editable:
             self._editable[ref.layer, ref.id, ref.content_hash] = frozenset(rule.editable)
         return _CompiledRule(
             StaticMatch.from_document(match),
-            ResidualRule(ref, RANKS[decision], compile_fact_tests(match.get_fact_tests()), constraints),
+            ResidualRule(ref, RANKS[decision], compile_fact_tests(match.get_fact_tests()), constraints, terms),
         )
 
     def _make_default_rule(self, default: str) -> ResidualRule:

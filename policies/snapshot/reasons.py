@@ -192,10 +192,6 @@ def find_reasons(
     return Reasons(tuple(entries), rest, judgement)
 
 
-def _to_requested(subject: Subject) -> RequestedAction:
-    return RequestedAction(subject.agent_id, subject.topic, frozenset(subject.risk_tags), subject.facts)
-
-
 def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason) -> Permit | None:
     """Return the most that a permit for a reason may allow; None if the policy requires a person every time.
 
@@ -203,10 +199,12 @@ def find_permit_limits(policy: CompiledPolicy, reasons: Reasons, reason: Reason)
     and neither the rule nor the rest of the call is high-risk.
     """
     defaults, rest = policy.permits, reasons.rest
+    if rest.facts.get(AMOUNT, 0) is None:
+        return None
     is_about_tag = reason.tag != BY_RULE
     if (is_about_tag and reason.tag not in defaults.tags) or (not is_about_tag and reasons.judgement.missing):
         return None
-    is_high = compute_tier(policy.get_action(rest.topic), _to_requested(rest)) == "high"
+    is_high = compute_tier(policy.get_action(rest.topic), RequestedAction.from_subject(rest)) == "high"
     budget_usd = defaults.budget_usd if AMOUNT in rest.facts else None
     default = Permit(uses_max=defaults.uses_max, lasts_sec=int(defaults.lasts_sec), budget_usd=budget_usd)
 
@@ -233,7 +231,7 @@ def find_conversation_limits(policy: CompiledPolicy, reasons: Reasons, reason: R
     action = policy.get_action(rest.topic)
     if not asks_once(policy, rest.topic):
         return None
-    is_high = compute_tier(action, _to_requested(rest)) == "high"
+    is_high = compute_tier(action, RequestedAction.from_subject(rest)) == "high"
     if is_high or AMOUNT in rest.facts or not _ORDINARY_TAGS.issuperset(rest.risk_tags) or reasons.judgement.missing:
         return None
     if reason.tag != BY_RULE and (reason.tag not in CONVERSATION_TAGS or reason.tag not in defaults.tags):
@@ -264,8 +262,7 @@ def is_met_by(policy: CompiledPolicy, reason: Reason, approved: Sequence[RuleRef
 
 
 def _may_be_high_risk(policy: CompiledPolicy, subject: Subject) -> bool:
-    is_amount_unknown = subject.facts.get(AMOUNT, 0) is None
-    return is_amount_unknown or compute_tier(policy.get_action(subject.topic), _to_requested(subject)) == "high"
+    return compute_tier(policy.get_action(subject.topic), RequestedAction.from_subject(subject)) == "high"
 
 
 def find_first_reviewer(policy: CompiledPolicy, subject: Subject, reasons: Reasons) -> str | None:

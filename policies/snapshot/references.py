@@ -21,10 +21,12 @@ from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument, ThresholdEntry
 from sluicegate.policies.parsing.hours import Hours
+from sluicegate.policies.people.requirement_checks import check_requirements
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX, DeskTerms
 from sluicegate.policies.people.timeout_checks import check_timeout_approvals
 from sluicegate.policies.probes.checks import check_models
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS, find_fact_name_problem
+from sluicegate.policies.rules.money import USD
 from sluicegate.policies.snapshot.login import assume_full_groups, check_login
 from sluicegate.policies.workflows.references import check_workflows
 
@@ -48,6 +50,8 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
         _check_classes(bundle[0], bundle[1], agents[1])
     if bundle is not None:
         _check_between(bundle[0], bundle[1], _find_document(by_file, models, docs.ActionsDocument))
+    if (actions := _find_document(by_file, models, docs.ActionsDocument)) is not None:
+        _check_currencies(*actions)
     check_timeout_approvals(by_file, models)
     check_workflows(by_file, models)
     if people is not None:
@@ -58,6 +62,7 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
             _check_routes(by_file[file], model, staffed)
             if by_file[file].has_text:
                 _check_approvers(by_file[file], model, staffed, agents[1].agents if agents is not None else [])
+        check_requirements(by_file, models, DeskTerms(None, _assume_keys(staffed)))
 
 
 def _find_document(
@@ -110,6 +115,19 @@ def _check_classes(source: Source, bundle: docs.BundleDocument, agents: docs.Age
         if name not in classes:
             message = f"no agent has the class `{name}`"
             source.add_fault(("classes", name), message, suggest(name, classes), at_key=True, severity="warning")
+
+
+def _check_currencies(source: Source, document: docs.ActionsDocument) -> None:
+    if document.exchange_rates.get(USD, 1) != 1:
+        source.add_fault(("exchange_rates", USD), "all rates are in US dollars, so that of `USD` is 1", "remove it")
+    for index, entry in enumerate(document.actions):
+        for name, fact in entry.facts.items():
+            if fact.currency not in (None, USD, *document.exchange_rates):
+                path, fix = (
+                    ("actions", index, "facts", name, "currency"),
+                    "add its value in dollars to `exchange_rates`",
+                )
+                source.add_fault(path, f"`{fact.currency}` has no exchange rate", fix)
 
 
 def _check_between(

@@ -17,7 +17,7 @@ Test cases and explanations have no log, so their computed facts are those of an
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -33,7 +33,8 @@ from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, SUMMABLE_FACTS
 from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE, from_millionths, to_millionths
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.constraints import CONFINED
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.session import Session
 
 if TYPE_CHECKING:
@@ -58,6 +59,17 @@ class Findings(NamedTuple):
 def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[str, ...]:
     """Return the tags of the topic and of the intent. An agent can add tags, but not remove any."""
     return tuple(sorted({*action.risk_tags, *risk_tags}))
+
+
+def find_claimed_tags(action: Action, agent_id: str, given: Iterable[str], derived: Iterable[str]) -> frozenset[str]:
+    """Return those of an intent's tags that rest on its agent's word alone.
+
+    A workflow's tags come from the policy. A coding agent's hook reports the sandbox, and a policy uses that on
+    purpose.
+    """
+    if agent_id.startswith(WORKFLOW):
+        return frozenset()
+    return frozenset(given).difference(action.risk_tags, derived, [CONFINED] if action.pool == AGENT_POOL else [])
 
 
 def extract_declared_facts(action: Action, payload: Any) -> dict[str, FactValue]:
@@ -202,6 +214,7 @@ def assemble_subject(
         level=level if level is not None else initial_level or 0,
         fault=findings.schema_violation,
         effects=findings.effects,
+        claimed_tags=find_claimed_tags(policy.get_action(topic), agent_id, risk_tags, findings.tags),
     )
 
 

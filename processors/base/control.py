@@ -15,12 +15,13 @@ from __future__ import annotations
 
 import copy
 from collections.abc import Callable, Iterable, Sequence
+from datetime import tzinfo
 from decimal import Decimal
 from functools import cached_property, lru_cache
 from typing import Any, TypeVar, TypeVarTuple
 
 from sluicegate.policies.documents.login import EVERYBODY
-from sluicegate.policies.parsing.hours import Hours
+from sluicegate.policies.parsing.hours import Hours, find_time_zone
 from sluicegate.policies.people.accounts import Account
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_published
@@ -267,6 +268,10 @@ class Control:
         The answer depends on the machine's time zone data, so `verify` may take it from the journal instead.
         """
         return hours.contains(at_ms)
+
+    def find_zone(self, name: str) -> tzinfo | None:
+        """Return a time zone; None if this machine does not know it. `verify` allows for other time zone data."""
+        return find_time_zone(name)
 
     def can_write(self, topic: str, size_bytes: int) -> bool:
         """Return whether Kafka accepts a record of this size on a pool's topic, given without the tenant's prefix.

@@ -19,6 +19,8 @@ def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: 
     policy = ctx.control.policy
     if policy.get_action(fields["topic"]).pool == AGENT_POOL:
         fields["facts"] = [*fields.get("facts", ()), RUN_BY_AGENT]
+    if fields.get("on_behalf_of") and not fields.get("is_user_authenticated"):
+        fields["claimed_people"] = [fields["on_behalf_of"], *fields.get("claimed_people", ())]
     return ApprovalRequest(
         origin=ctx.processor.name,
         reply_key=ctx.key,

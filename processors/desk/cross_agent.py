@@ -16,8 +16,15 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.policies.rules.windows import Slices, add_to_window, get_oldest_slice, parse_window, sum_window
+from sluicegate.policies.rules.windows import (
+    Slices,
+    parse_window,
+    remove_from_window,
+    sum_window,
+)
+from sluicegate.processors.base.shares import count_share
 from sluicegate.processors.desk.state import DeskContext
+from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import ActionEnded, Comparison, ComparisonAnswered, SameAction, Share, Total
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import RESOLUTIONS
@@ -47,7 +54,7 @@ class WindowSum(msgspec.Struct):
 def on_comparison(ctx: DeskContext, event: Comparison) -> None:
     """Answer the gate's query about other agents' jobs, and record this job."""
     same = None if event.action is None else _register_action(ctx, event, event.action)
-    totals = [total for share in event.shares if (total := _add_share(ctx, share)) is not None]
+    counted = [_count_share(ctx, share, event.counted) for share in event.shares]
     ctx.note("compared", None if same is None else f"the same as job {same.job_id}", event.job_id, event.agent_id)
     answer = ComparisonAnswered(
         job_id=event.job_id,
@@ -55,7 +62,8 @@ def on_comparison(ctx: DeskContext, event: Comparison) -> None:
         origin="gate",
         compared_seq=event.compared_seq,
         same=same,
-        totals=totals,
+        totals=[total for _, total in counted],
+        counted=[share for share, _ in counted],
     )
     answer_id = derive_id("compared", event.agent_id, event.compared_seq)
     ctx.send(RESOLUTIONS, event.agent_id, answer, answer_id)
@@ -63,6 +71,13 @@ def on_comparison(ctx: DeskContext, event: Comparison) -> None:
 
 def on_ended(ctx: DeskContext, event: ActionEnded) -> None:
     """Record that a job is over. If it took effect, or may have, its action counts as done from now on."""
+    ctx.note("action", event.outcome, event.job_id, event.agent_id)
+    for share in event.released:
+        if (stored := ctx.get(_sum_name(share), WindowSum)) is not None:
+            stored.slices = remove_from_window(stored.slices, share.slice, share.amount)
+            ctx.put(_sum_name(share), stored)
+    if event.action is None:
+        return
     entry = _load_action(ctx, event.action)
     entry.running = [job for job in entry.running if not _is_same_job(job, event)]
     if event.outcome in _DONE_OUTCOMES:
@@ -73,7 +88,6 @@ def on_ended(ctx: DeskContext, event: ActionEnded) -> None:
             at_ms=ctx.at_ms,
         )
     _save_action(ctx, event.action, entry)
-    ctx.note("action", event.outcome, event.job_id, event.agent_id)
 
 
 def _register_action(ctx: DeskContext, event: Comparison, action: str) -> SameAction | None:
@@ -103,21 +117,17 @@ def _save_action(ctx: DeskContext, action: str, entry: ActionEntry) -> None:
     ctx.put_expiring(name, entry, queue="actions", new=is_new)
 
 
-def _add_share(ctx: DeskContext, share: Share) -> Total | None:
-    """Add to a sum what it has not counted of a job's share yet, and return the total.
+def _sum_name(share: Share) -> str:
+    return f"sum/{share.group}/{share.window}"
 
-    Return None if this version cannot parse the window's name.
-    """
+
+def _count_share(ctx: DeskContext, share: Share, earlier: list[Share]) -> tuple[Share, Total]:
+    """Count a job's share in its sum, and return the counted share and the total. Raises InvariantBroken."""
     window = parse_window(share.window)
     if window is None:
-        return None
-    name = f"sum/{share.group}/{share.window}"
-    stored = ctx.get(name, WindowSum)
-    slices = {} if stored is None else stored.slices
-    is_counted = share.slice >= get_oldest_slice(window, ctx.at_ms)
-    counted_slice = share.slice if is_counted else ctx.at_ms // window.slice_ms
-    if not is_counted or share.increase:
-        slices = add_to_window(slices, window, ctx.at_ms, share.increase if is_counted else share.amount)
-        forget_at_ms = ctx.at_ms + window.length_ms + window.slice_ms
-        ctx.put_expiring(name, WindowSum(forget_at_ms, slices), queue=f"sums/{window.length_ms}", new=stored is None)
-    return Total(window=share.window, amount=sum_window(slices, window, ctx.at_ms), slice=counted_slice)
+        raise InvariantBroken(f"the gate has asked for `{share.window}`, which is not a time window")
+    stored = ctx.get(_sum_name(share), WindowSum)
+    slices, counted = count_share({} if stored is None else stored.slices, window, ctx.at_ms, share, earlier)
+    entry = WindowSum(ctx.at_ms + window.length_ms + window.slice_ms, slices)
+    ctx.put_expiring(_sum_name(share), entry, queue=f"sums/{window.length_ms}", new=stored is None)
+    return counted, Total(window=share.window, amount=sum_window(slices, window, ctx.at_ms))

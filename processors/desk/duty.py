@@ -75,9 +75,11 @@ def _apply_duty_change(ctx: DeskContext, event: Duty) -> Fault | None:
     person = event.to if event.action in ("delegate", "undelegate") and event.to else event.person
     duty = load_duty(ctx, person)
     if event.action == "rest":
+        if duty.away_until_ms < ctx.at_ms:
+            duty.away_since_ms = ctx.at_ms
         duty.away_until_ms = event.until_ms or 0
     elif event.action == "back":
-        duty.away_until_ms = 0
+        duty.away_until_ms = min(duty.away_until_ms, ctx.at_ms)
     else:
         fault = _update_delegation(duty, event, ctx.at_ms)
         if fault is not None:

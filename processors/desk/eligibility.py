@@ -22,7 +22,7 @@ import msgspec
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.people.thresholds import Thresholds, list_named_groups
-from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty, load_duty
+from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty
 from sluicegate.schemas.events import AliasMatched
 
 if TYPE_CHECKING:
@@ -53,9 +53,8 @@ def resolve_voter(
         return conflict
     if person in get_voters(entry):
         return "already_voted", "you have already decided this request; another person must decide, too"
-    thresholds = build_thresholds(ctx, request)
-    queues = _get_deciding_queues(ctx, entry)
-    if thresholds.is_eligible(person, queues, entry.queues[0]):
+    thresholds = build_thresholds(ctx, entry, request)
+    if thresholds.is_eligible(person):
         return Voter(person)
     for absent in _iter_represented(ctx, entry, person, duty):
         is_eligible = (
@@ -63,7 +62,7 @@ def resolve_voter(
             and absent not in get_voters(entry)
             and _has_current_rights(ctx, absent)
         )
-        if is_eligible and thresholds.is_eligible(absent, queues, entry.queues[0]):
+        if is_eligible and thresholds.is_eligible(absent):
             return Voter(absent, absent)
     if groups := list_named_groups(request.thresholds):
         return "not_in_queue", f"the rules ask for people of `{', '.join(groups)}`; ask one of them, or ask to be added"
@@ -126,9 +125,9 @@ def _get_deciding_queues(ctx: DeskContext, entry: RequestEntry) -> list[str]:
     return [queue for queue in entry.queues if not entry.has_known_queue or queue in ctx.control.desk.queues]
 
 
-def build_thresholds(ctx: DeskContext, request: ApprovalRequest) -> Thresholds:
+def build_thresholds(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> Thresholds:
     """Return who must approve a request, by its rules and the active policy's people."""
-    return Thresholds(ctx.control.desk, request.rules, request.thresholds)
+    return Thresholds(ctx.control.desk, request.rules, request.thresholds, _get_deciding_queues(ctx, entry))
 
 
 def _iter_represented(ctx: DeskContext, entry: RequestEntry, person: str, duty: ReviewerDuty) -> Iterator[str]:
@@ -163,42 +162,20 @@ def check_capacity(
     return None
 
 
-def has_available_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
-    """Return whether anybody who may decide a request, also as a delegate, is available before its deadline."""
-    terms = ctx.control.desk
-    available = [
-        reviewer for reviewer in terms.people if not terms.is_away(reviewer.id, ctx.at_ms, entry.expires_at_ms)
-    ]
-    if any(_check_conflict(ctx, request, person) is None for person in _iter_eligible(ctx, entry, request, available)):
-        return True
-    # Nobody is eligible in their own right, but somebody may act for a person who is.
-    return any(
-        isinstance(resolve_voter(ctx, entry, request, reviewer.id, load_duty(ctx, reviewer.id)), Voter)
-        for reviewer in available
-    )
-
-
 def has_eligible_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Return whether anybody may decide a request, on duty or not."""
-    return any(_iter_eligible(ctx, entry, request, ctx.control.desk.people))
+    return any(iter_eligible(ctx, entry, request, ctx.control.desk.people))
 
 
-def has_active_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
-    """Like `has_eligible_reviewer`, but ignore people whose login has expired: they may have left the company."""
-    terms = ctx.control.desk
-    return any(not terms.must_log_in(person, ctx.at_ms) for person in _iter_eligible(ctx, entry, request, terms.people))
-
-
-def _iter_eligible(
+def iter_eligible(
     ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, people: Iterable[ReviewerEntry]
 ) -> Iterator[str]:
     """Yield the ids of those ``people`` who may decide a request in their own right."""
-    thresholds = build_thresholds(ctx, request)
-    queues = _get_deciding_queues(ctx, entry)
+    thresholds = build_thresholds(ctx, entry, request)
     voted = get_voters(entry)
     for person in people:
         is_eligible = (
             AUDITOR not in person.roles and person.id not in voted and not _check_conflict(ctx, request, person.id)
         )
-        if is_eligible and thresholds.is_eligible(person.id, queues, entry.queues[0]):
+        if is_eligible and thresholds.is_eligible(person.id):
             yield person.id

@@ -20,6 +20,7 @@ import msgspec
 
 from sluicegate.processors.desk.eligibility import Fault, check_capacity, has_eligible_reviewer, resolve_voter
 from sluicegate.processors.desk.resolve import escalate, refuse, verify_signer
+from sluicegate.processors.desk.staffing import is_blocked_by_claim
 from sluicegate.processors.desk.state import (
     LEASE_MS,
     DeskContext,
@@ -257,6 +258,8 @@ def _move(action: RequestAction) -> ActionResult | Fault:
     if is_high_risk(action.request):
         # Otherwise an agent could flood a queue to choose who decides.
         return "tier_high", "high-risk requests stay in their queue"
+    if is_blocked_by_claim(ctx, entry, action.request):
+        return "nobody_may_take", "its agent has named its reviewer as a party, which must not bring in other people"
     if entry.get_holders(ctx.at_ms) or entry.in_second_review:
         return "claimed", "somebody has claimed it"
     earlier_queues = [name for name in entry.queues if name != queue]

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from sluicegate.policies.probes.corrections import score_verdict
 from sluicegate.processors.desk import scores
-from sluicegate.processors.desk.eligibility import has_available_reviewer
+from sluicegate.processors.desk.staffing import has_available_reviewer
 from sluicegate.processors.desk.state import DeskContext, RequestEntry
 from sluicegate.schemas.events import Alarm, ApprovalRequest, ProbePlanted, ProbeRevealed, Verdict
 

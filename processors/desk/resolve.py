@@ -15,12 +15,20 @@ import msgspec
 
 from sluicegate.policies.probes.corrections import may_stop_call
 from sluicegate.processors.desk import probes, scores
-from sluicegate.processors.desk.eligibility import has_available_reviewer, has_eligible_reviewer
+from sluicegate.processors.desk.eligibility import build_thresholds, has_eligible_reviewer
+from sluicegate.processors.desk.staffing import (
+    add_waiting_time,
+    find_next_queue,
+    has_available_reviewer,
+    is_staffed,
+    list_approvers,
+)
 from sluicegate.processors.desk.state import (
     DeskContext,
     RequestEntry,
     StandingFinding,
     entry_name,
+    mark_open,
     release_claim,
     timer_name,
 )
@@ -82,20 +90,45 @@ def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, 
 
 
 def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
-    """Escalate a request until somebody who may decide it is available, with an alarm for each unstaffed queue."""
-    while entry.probe is None and not has_available_reviewer(ctx, entry, request):
-        if has_eligible_reviewer(ctx, entry, request):
+    """Escalate a request until enough people who may decide it are available, with one alarm for each other queue."""
+    visited = {entry.queue}
+    while entry.probe is None and not is_staffed(ctx, entry, request):
+        if has_available_reviewer(ctx, entry, request):
+            code, reason = "nobody_there", f"too few people in queue `{entry.queue}` can decide this before it expires"
+        elif has_eligible_reviewer(ctx, entry, request):
             code = "nobody_there"
             reason = f"everybody in queue `{entry.queue}` who may decide this is away until it expires"
         else:
-            code = "nobody_may_take"
-            reason = f"nobody in queue `{entry.queue}` may decide this"
-        queue = ctx.control.desk.get_escalation_queue(entry.queue)
-        next_step = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
-        raise_alarm(ctx, code, f"{reason}; {next_step}", entry, request)
-        if queue is None or queue in entry.queues:
+            code, reason = "nobody_may_take", f"nobody in queue `{entry.queue}` may decide this"
+        queue = find_next_queue(ctx, entry, request)
+        if entry.unstaffed_queue != entry.queue:
+            entry.unstaffed_queue = entry.queue
+            ctx.put(entry_name(request.request_id), entry)
+            next_step = "add people, or hand it over" if queue is None else f"it goes on to `{queue}`"
+            raise_alarm(ctx, code, f"{reason}; {next_step}", entry, request)
+        if queue is None or queue in visited:
             return
-        escalate(ctx, request, entry, queue, reason=reason)
+        visited.add(queue)
+        escalate(ctx, request, entry, queue, reason=reason, renews_deadline=request.counts_working_hours)
+
+
+def move_to_next_approvers(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
+    """If a request needs nothing more from its current queue, move it to the next queue that must approve it."""
+    thresholds = build_thresholds(ctx, entry, request)
+    unmet = [one for alternatives in thresholds.list_unmet(list_approvers(entry)) for one in alternatives]
+    needed = [queues for one in unmet if (queues := thresholds.list_queues(one))]
+    if needed and not any(entry.queue in queues for queues in needed):
+        queue_before = entry.enter(needed[0][-1])
+        entry.escalates_at_ms = escalates_at_ms(ctx, entry, request)
+        journal_move(ctx, request, entry, queue_before, reason=f"queue `{queue_before}` has approved")
+        escalate_until_staffed(ctx, entry, request)
+
+
+def renew_deadline(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
+    """Give a request's people its whole time from now on. The caller writes the entry."""
+    period_ms = max(1_000, request.expires_at_ms - request.created_at_ms)
+    entry.expires_at_ms = max(entry.expires_at_ms, add_waiting_time(ctx, entry, request, period_ms))
+    entry.latest_ms = max(entry.latest_ms, entry.expires_at_ms)
 
 
 def refuse(
@@ -167,15 +200,18 @@ def authenticate_person(
     return None
 
 
-def escalates_at_ms(ctx: DeskContext, request: ApprovalRequest) -> int:
+def escalates_at_ms(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> int:
     """Return when a request that enters a queue now will escalate if nobody decides it; 0 for never."""
     after_ms = ctx.control.desk.escalate_after_ms
-    return 0 if after_ms is None or request.escalates_to is not None else ctx.at_ms + after_ms
+    return (
+        0 if after_ms is None or request.escalates_to is not None else add_waiting_time(ctx, entry, request, after_ms)
+    )
 
 
 def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Open a request: it now waits for people, and its timer runs."""
-    ctx.state.count_open(entry, 1)
+    entry.opened_at_ms = ctx.at_ms
+    mark_open(ctx, request.request_id, entry, is_open=True)
     ctx.put(entry_name(request.request_id), entry)
     ctx.journal(
         RequestOpened,
@@ -207,12 +243,28 @@ def escalate(
     queue: str,
     by: str | None = None,
     reason: str | None = None,
+    *,
+    renews_deadline: bool = False,
 ) -> None:
     """Escalate a request to another queue and start its timer again. Whoever holds it keeps it."""
-    previous_queue = entry.queue
+    previous_queue = entry.enter(queue)
     entry.escalations += 1
-    entry.queues = [name for name in entry.queues if name != queue] + [queue]
-    entry.escalates_at_ms = escalates_at_ms(ctx, request)
+    entry.escalates_at_ms = escalates_at_ms(ctx, entry, request)
+    if renews_deadline:
+        renew_deadline(ctx, entry, request)
+    journal_move(ctx, request, entry, previous_queue, by, reason)
+
+
+def journal_move(
+    ctx: DeskContext,
+    request: ApprovalRequest,
+    entry: RequestEntry,
+    previous_queue: str,
+    by: str | None = None,
+    reason: str | None = None,
+    renamed: dict[str, str] | None = None,
+) -> None:
+    """Write the entry of a request whose queues have changed, tell its people, and set its timer."""
     ctx.put(entry_name(request.request_id), entry)
     ctx.journal(
         RequestEscalated,
@@ -221,7 +273,8 @@ def escalate(
         job_id=request.job_id,
         agent_id=request.agent_id,
         queue_before=previous_queue,
-        queue=queue,
+        queue=entry.queue,
+        renamed=renamed or {},
         number=entry.escalations,
         expires_at_ms=entry.expires_at_ms,
         by=by,
@@ -273,11 +326,12 @@ def resolve(
     elif entry.probe is None:
         resolution = _build_resolution(request, resolved, verdicts, constraints, verdict)
         resolution.permit, resolution.of_request_id, resolution.is_erased = permit, entry.of_request_id, is_erased
+        resolution.renamed = entry.renamed
         ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
     if verdict is not None and entry.model_answer == "approve" and not is_unreliable:
         agrees = outcome == "approved" and not verdict.edited and not may_stop_call(request, verdict)
         scores.score_model(ctx, request, entry.model_version, None, is_good=agrees)
-    ctx.state.count_open(entry, -1)
+    mark_open(ctx, request.request_id, entry, is_open=False)
     closed = msgspec.structs.replace(entry, request=b"", votes=[], probe=None, outcome=outcome, by=by)
     if request.kind == "audit" and (found := next((kind for kind in FINDINGS if kind == resolved.choice), None)):
         closed.request, closed.finding = entry.request, StandingFinding(found)  # for `corrections.py`

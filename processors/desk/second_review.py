@@ -21,8 +21,9 @@ import msgspec
 from sluicegate.policies.documents.probes import ModelEntry
 from sluicegate.policies.trust.sampling import format_probability
 from sluicegate.processors.desk import scores
-from sluicegate.processors.desk.eligibility import get_voters, has_available_reviewer
+from sluicegate.processors.desk.eligibility import get_voters
 from sluicegate.processors.desk.resolve import escalate_until_staffed, open_request
+from sluicegate.processors.desk.staffing import has_available_reviewer, ignore_claims
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, is_high_risk
 from sluicegate.schemas.events import Alarmed, ApprovalRequest, SecondReviewDrawn
 from sluicegate.schemas.ids import derive_id
@@ -111,6 +112,7 @@ def _list_approvers(entry: RequestEntry) -> list[str]:
 
 def _has_second_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, *others: str) -> bool:
     thresholds = request.thresholds if is_high_risk(request) else []
+    request = ignore_claims(request)  # an agent must not be able to name the only second reviewer away
     second = msgspec.structs.replace(request, excluded=[*request.excluded, *others], thresholds=thresholds)
     return has_available_reviewer(ctx, entry, second)
 

@@ -2,6 +2,7 @@
 
     state          DeskState      counts of open requests
     request/<id>   RequestEntry   a request's queues, deadline, claims and votes
+    open/<n>       a list         the ids of the open requests in one bucket
     person/<id>    ReviewerDuty   a reviewer's claims, breaks and delegations
 
 A reviewer *holds* a request while they have a claim on it. The claim is stored in both entries, so that the desk can
@@ -10,6 +11,7 @@ limit both the holders of a request and the claims of a person.
 
 from __future__ import annotations
 
+import zlib
 from typing import Final
 
 import msgspec
@@ -30,6 +32,7 @@ from sluicegate.streams.contract.topics import DAY_MS
 
 LEASE_MS: Final = 5 * 60 * 1000
 """How long a claim lasts unless it is renewed."""
+OPEN_BUCKETS: Final = 256
 
 
 class Vote(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -61,6 +64,11 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The queues that the request has been in, the current one last. People of all these queues may decide."""
     has_known_queue: bool = False
     """Whether the request's first queue was in `reviewers.yaml` when the request arrived."""
+    renamed: dict[str, str] = {}
+    """The current names of its queues that new policies have replaced."""
+    unstaffed_queue: str = ""
+    """The queue about whose lack of people an alarm was last raised."""
+    opened_at_ms: int = 0
     expires_at_ms: int
     asked_on_day: int = 0
     """The day since 1970 on which the request was appended. A second review has the day of the first request."""
@@ -103,6 +111,11 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
         """When the request's timer is due: at the deadline or earlier if a model's time ends or it escalates."""
         return min(self.expires_at_ms, self.model_until_ms or self.escalates_at_ms or self.expires_at_ms)
 
+    def enter(self, queue: str) -> str:
+        """Make this the current queue, and return the previous one."""
+        previous, self.queues = self.queue, [*(name for name in self.queues if name != queue), queue]
+        return previous
+
     def describe_end(self) -> str:
         """Say how a resolved request has ended, for somebody who comes too late."""
         if self.by == BY_PROBE:
@@ -133,6 +146,7 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
     approved_at_ms: int = 0
     mandatory_break_until_ms: int = 0
     """The end of a break that `reviewers.yaml` requires. Nobody can end it earlier."""
+    away_since_ms: int = 0
     away_until_ms: int = 0
     """The end of a break that the reviewer or a lead has begun."""
     acts_for: list[Delegation] = []
@@ -148,6 +162,10 @@ class ReviewerDuty(msgspec.Struct, kw_only=True, omit_defaults=True):
         """Return the end of the person's break; 0 if they have none."""
         until_ms = max(self.mandatory_break_until_ms, self.away_until_ms)
         return until_ms if until_ms > at_ms else 0
+
+
+class _OpenIds(msgspec.Struct, array_like=True):
+    ids: list[str]
 
 
 class DeskState(ProcessorState, kw_only=True):
@@ -168,6 +186,12 @@ class DeskState(ProcessorState, kw_only=True):
     """The digest of the last policy with which the models' scores were compared; empty if no model has had a score."""
     late_queues: dict[str, int] = msgspec.field(default_factory=dict)
     """Until when each queue gets no probes, because it misses its service level. The name "" stands for all."""
+    changes_seen: str = ""
+    """The policy and the loss of records of the last step. This and the next fields belong to `changes.py`."""
+    next_leave_ms: int = 0
+    awaits_command: bool = False
+    bucket: int = 0
+    buckets_left: int = 0
 
     def count_open(self, entry: RequestEntry, change: int) -> None:
         """Count a request that opens (1) or ends (-1)."""
@@ -199,6 +223,23 @@ def entry_name(request_id: str) -> str:
 def timer_name(request_id: str) -> str:
     """Return the id of the timer of an open request."""
     return f"expire/{request_id}"
+
+
+def list_open_ids(ctx: DeskContext, bucket: int) -> list[str]:
+    """Return the ids of the open requests in one of `OPEN_BUCKETS`."""
+    stored = ctx.get(f"open/{bucket}", _OpenIds)
+    return [] if stored is None else stored.ids
+
+
+def mark_open(ctx: DeskContext, request_id: str, entry: RequestEntry, *, is_open: bool) -> None:
+    """Record that a request has opened or ended."""
+    ctx.state.count_open(entry, 1 if is_open else -1)
+    bucket = zlib.crc32(request_id.encode()) % OPEN_BUCKETS
+    others = [other for other in list_open_ids(ctx, bucket) if other != request_id]
+    if ids := [*others, request_id] if is_open else others:
+        ctx.put(f"open/{bucket}", _OpenIds(ids))
+    else:
+        ctx.delete(f"open/{bucket}")
 
 
 def load_entry(ctx: DeskContext, request_id: str) -> RequestEntry | None:

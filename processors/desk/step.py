@@ -21,7 +21,7 @@ import msgspec
 
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
-from sluicegate.processors.desk import cross_agent, model_review, probes, scores
+from sluicegate.processors.desk import changes, cross_agent, model_review, probes, scores
 from sluicegate.processors.desk import duty as desk_duty
 from sluicegate.processors.desk import handling as desk_handling
 from sluicegate.processors.desk.corrections import on_correction
@@ -37,9 +37,11 @@ from sluicegate.processors.desk.resolve import (
     open_request,
     raise_alarm,
     refuse,
+    renew_deadline,
     resolve,
     verify_signer,
 )
+from sluicegate.processors.desk.staffing import find_next_queue
 from sluicegate.processors.desk.state import (
     DeskContext,
     DeskState,
@@ -115,14 +117,17 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
     if entry.asked_on_day != ctx.state.last_asked_on_day:
         scores.repeat_scores(ctx)
     ctx.state.last_asked_on_day = entry.asked_on_day
-    entry.escalates_at_ms = escalates_at_ms(ctx, request)
+    entry.escalates_at_ms = escalates_at_ms(ctx, entry, request)
+    if request.counts_working_hours:
+        renew_deadline(ctx, entry, request)
+        entry.latest_ms = entry.expires_at_ms + request.extension_sec * 1000
     if not probes.admit(ctx, entry, stripped):
         return
     if request.model_id is not None:
         model_review.open_for_model(ctx, entry, stripped)
     else:
         open_request(ctx, entry, stripped)
-        escalate_until_staffed(ctx, entry, stripped)
+        changes.update_request(ctx, entry, stripped)
 
 
 def _create_entry(ctx: DeskContext, request: ApprovalRequest) -> RequestEntry:
@@ -178,6 +183,9 @@ def on_title(ctx: DeskContext, event: RequestTitle) -> None:
 
 def on_timer(ctx: DeskContext, event: TimerFired) -> None:
     """Escalate a request whose timer has fired, or end it at its deadline."""
+    if event.timer_id.startswith(changes.TIMER_PREFIX):
+        changes.on_timer(ctx, event.timer_id)
+        return
     request_id = event.timer_id.removeprefix("expire/")
     entry, request = load_request(ctx, request_id)
     if entry is None or request is None:
@@ -196,7 +204,7 @@ def on_timer(ctx: DeskContext, event: TimerFired) -> None:
 
 def _escalate_waiting(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Escalate a request that has waited too long in its queue."""
-    queue = ctx.control.desk.get_escalation_queue(entry.queue)
+    queue = find_next_queue(ctx, entry, request)
     if queue is not None:
         escalate(ctx, request, entry, queue)
         escalate_until_staffed(ctx, entry, request)
@@ -206,7 +214,7 @@ def _escalate_waiting(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
         return
     entry.escalates_at_ms = 0
     ctx.put(entry_name(request.request_id), entry)
-    message = f"nobody decides this request, and there is no queue above `{entry.queue}`"
+    message = f"nobody decides this request, and there is no queue above `{entry.queue}` that may take it"
     raise_alarm(ctx, "top_of_ladder", message, entry, request)
     ctx.set_timer(timer_name(request.request_id), entry.timer_at_ms)
 
@@ -215,10 +223,7 @@ def _handle_deadline(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
     """Handle a request at its deadline: escalate it, approve it if a rule says so, or let it expire."""
     queue = get_escalation_queue(ctx, entry, request)
     if queue is not None and not (entry.probe and queue == entry.queue):  # an audit would never end by itself
-        period_ms = max(1_000, request.expires_at_ms - request.created_at_ms)
-        entry.expires_at_ms = ctx.at_ms + period_ms
-        entry.latest_ms = max(entry.latest_ms, entry.expires_at_ms)
-        escalate(ctx, request, entry, queue)
+        escalate(ctx, request, entry, queue, renews_deadline=True)
         escalate_until_staffed(ctx, entry, request)
     elif is_approved_on_timeout(ctx, entry, request):
         rule = next(iter(request.rules), None)
@@ -323,10 +328,17 @@ def _expire(ctx: DeskContext, request_id: str) -> None:
         resolve(ctx, request, entry, "expired", BY_FAILSAFE, [], request.constraints)
 
 
+def begin(ctx: DeskContext) -> None:
+    """Begin a step: add the people who have logged in, and notice a new policy."""
+    apply_logins(ctx)
+    changes.notice_changes(ctx)
+
+
 def finish(ctx: DeskContext) -> None:
     """End a step: open or withdraw the sign-offs of models, and journal what encrypted names have shown."""
     scores.restart_changed_models(ctx)
     model_review.update_sign_offs(ctx)
+    changes.await_command(ctx)
     journal_alias_matches(ctx)
 
 
@@ -355,7 +367,7 @@ PROCESSOR: Final = Processor(
     APPROVAL_EVENTS,
     DeskState,
     HANDLERS,
-    before_handler=apply_logins,
+    before_handler=begin,
     after_handler=finish,
     on_unprocessable=on_unprocessable,
 )

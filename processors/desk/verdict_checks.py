@@ -21,7 +21,7 @@ import msgspec
 from sluicegate.policies.people.requests import check_permit, choose_maximum
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.processors.desk.eligibility import has_active_reviewer
+from sluicegate.processors.desk.staffing import find_next_queue, was_watched
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk
 from sluicegate.schemas.events import ApprovalRequest, Correction, Verdict, VerdictKind
 
@@ -95,22 +95,19 @@ def get_escalation_queue(ctx: DeskContext, entry: RequestEntry, request: Approva
     if request.escalates_to is not None:
         return request.escalates_to
     can_escalate = request.on_timeout == "escalate" and entry.escalations < ESCALATION_CHAIN_MAX
-    return ctx.control.desk.get_escalation_queue(entry.queue) if can_escalate else None
+    return find_next_queue(ctx, entry, request) if can_escalate else None
 
 
 def is_approved_on_timeout(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Return whether a request is approved because nobody answered before its deadline.
 
     Its rule must say so, it must not be high-risk, and nobody may hold it or have given a verdict. Also, somebody in
-    its first queue must have been able to answer. Otherwise an agent could exclude its only reviewer, by naming them as
+    its first queue must have been on duty. Otherwise an agent could exclude its only reviewer, by naming them as
     the person it acts for, and wait for the timeout.
     """
     is_untouched = not entry.votes and not entry.get_holders(ctx.at_ms)
     can_auto_approve = request.on_timeout == "approve" and not is_high_risk(request) and is_untouched
-    if not can_auto_approve:
-        return False
-    in_first_queue = msgspec.structs.replace(entry, queues=entry.queues[:1])
-    return has_active_reviewer(ctx, in_first_queue, request)
+    return can_auto_approve and was_watched(ctx, entry, request)
 
 
 def _check_choice(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:

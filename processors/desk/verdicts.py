@@ -24,8 +24,9 @@ from sluicegate.policies.people.thresholds import CountedVerdict
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk import scores
 from sluicegate.processors.desk import second_review as desk_second
+from sluicegate.processors.desk.changes import follow_renames
 from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
-from sluicegate.processors.desk.resolve import authenticate_person, note, refuse, resolve
+from sluicegate.processors.desk.resolve import authenticate_person, move_to_next_approvers, note, refuse, resolve
 from sluicegate.processors.desk.state import (
     DeskContext,
     RequestEntry,
@@ -52,6 +53,8 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
     person = authenticate_person(ctx, verdict, "verdict", verdict.verdict_id, entry)
     if person is None:
         return
+    if entry is not None and request is not None:
+        follow_renames(ctx, entry, request)
     dropped = [] if entry is None else _drop_removed_approvals(ctx, entry)
     # A verdict's statement that the whole request was shown counts only if the desk has recorded such a view.
     if entry is not None and verdict.shown_whole and person not in entry.shown_to:
@@ -94,7 +97,7 @@ def count_claim_slots(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
     """Return how many people may claim a request at once: as many as still have to approve."""
     if entry.in_second_review:
         return 1
-    missing_by_rule = build_thresholds(ctx, request).count_missing(list_votes(entry))
+    missing_by_rule = build_thresholds(ctx, entry, request).count_missing(list_votes(entry))
     return max(1, min(sum(missing_by_rule.values()), CLAIM_SLOTS_MAX))
 
 
@@ -151,7 +154,7 @@ def _check_sole_editor(
 ) -> Fault | None:
     """Refuse edits unless the editor decides alone, because all approvers must approve the same content."""
     own_approval = CountedVerdict(voter.member, "approve")
-    decides_alone = not entry.votes and not build_thresholds(ctx, request).count_missing([own_approval])
+    decides_alone = not entry.votes and not build_thresholds(ctx, entry, request).count_missing([own_approval])
     if verdict.edited and not decides_alone:
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
     if verdict.edited and is_high_risk(request) and desk_second.get_rate(ctx, entry, request, person) > 0:
@@ -196,7 +199,7 @@ def _count_verdict(
     """Count the verdict, and end the request if no more are needed."""
     entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
     votes = list_votes(entry)
-    thresholds = build_thresholds(ctx, request)
+    thresholds = build_thresholds(ctx, entry, request)
     missing = {} if entry.in_second_review else thresholds.count_missing(votes)
     denied = verdict.verdict == "deny" and (entry.in_second_review or thresholds.is_denied(votes))
     ctx.journal(
@@ -235,6 +238,7 @@ def _count_verdict(
         resolve(ctx, request, entry, "denied", person, _get_verdicts(entry, "deny"), request.constraints, verdict)
     elif missing or verdict.verdict == "deny":
         ctx.put(entry_name(request.request_id), entry)
+        move_to_next_approvers(ctx, entry, request)
     else:
         _approve(ctx, verdict, entry, request, person)
 

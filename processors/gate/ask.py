@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import msgspec
 
+from sluicegate.policies.people.requests import RequestedAction
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import join_reasons
 from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_reasons
@@ -28,6 +29,7 @@ from sluicegate.processors.gate.requests import (
     FirstReview,
     ask_user,
     open_request,
+    resolve_terms,
 )
 from sluicegate.processors.gate.state import (
     GateContext,
@@ -62,13 +64,21 @@ def choose_whom_to_ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: 
     Return None if somebody must be asked, but the agent has too many open requests.
     """
     policy, subject, judgement, approval = ctx.control.policy, ruling.computed.subject, ruling.judgement, job.approval
-    rules = approval.list_unmet(ruling.rules) if judgement.decision == "REQUIRE_APPROVAL" else []
+    action, requested = policy.get_action(intent.topic), RequestedAction.from_subject(subject)
+    if judgement.decision == "REQUIRE_APPROVAL":
+        job.judged.terms = resolve_terms(policy, intent, requested, ruling.rules, all_evaluated=False)
+    rules = _list_unmet(ctx, job, ruling)
     if not rules:
         return Choice("nobody", judgement.constraints)
     reasons = find_reasons(policy, subject, intent.risk_tags, rules, as_enforced=ruling.as_enforced)
-    runs_itself = policy.get_action(intent.topic).pool == AGENT_POOL
+    approval.asked = {
+        rule.key: policy.requests.list_requirements(rule, action, requested) for rule in (*rules, *reasons.rules)
+    }
+    runs_itself = action.pool == AGENT_POOL
     accepts_user = runs_itself and can_user_confirm(policy, subject, reasons)
-    coverage = permits.find_coverage(ctx, intent, reasons, ruling.reading.scopes, accepts_user=accepts_user)
+    coverage = permits.find_coverage(
+        ctx, intent, reasons, ruling.reading.scopes, approval.asked, accepts_user=accepts_user
+    )
     was_denied = identical_calls.find_denial(ctx, intent, job) is not None
     needs_reviewer = approval.found_wrong or was_denied or subject.is_unread
     is_routine = not needs_reviewer and not judgement.errors
@@ -97,6 +107,13 @@ def choose_whom_to_ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: 
     return Choice("model", judgement.constraints, shown, first_review=first_review)
 
 
+def _list_unmet(ctx: GateContext, job: JobEntry, ruling: Ruling) -> list[RuleRef]:
+    if ruling.judgement.decision != "REQUIRE_APPROVAL":
+        return []
+    policy, requested = ctx.control.policy, RequestedAction.from_subject(ruling.computed.subject)
+    return policy.requests.list_unmet(ruling.rules, policy.get_action(requested.topic), requested, job.approval.met)
+
+
 def ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice: Choice) -> str | None:
     """Let a job wait for those who were chosen. Return the id of the approval request, if one was opened."""
     if choice.asks == "nobody":
@@ -108,7 +125,7 @@ def ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice:
         job.judged.constraints = constraints
         ask_user(ctx, intent, job, choice.rules)
         return None
-    has_more_rules = choice.rules != job.approval.list_unmet(ruling.rules)
+    has_more_rules = choice.rules != _list_unmet(ctx, job, ruling)
     return open_request(
         ctx,
         intent,

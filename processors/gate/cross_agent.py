@@ -50,7 +50,7 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading:
     fields: dict[str, Any] = {
         "job_id": intent.job_id,
         "agent_id": intent.agent_id,
-        "shares": list_shares(ctx, intent, job, reading),
+        "shares": list_shares(ctx, intent, reading),
     }
     if reading.action_hash != job.judged.action_hash:
         end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
@@ -70,11 +70,12 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading:
     # The next job may be read before this one is judged, and must know that this one writes a script.
     get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
     question = Comparison(desk=DEFAULT_DESK, compared_seq=seq, action=reading.action_hash, **fields)
+    question.counted, job.counted.desk_shares = job.counted.desk_shares, []
     ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, seq))
     save_job(ctx, intent.job_id, job)
 
 
-def list_shares(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> list[Share]:
+def list_shares(ctx: GateContext, intent: Intent, reading: Reading) -> list[Share]:
     """Return what a job adds to each sum that agents share."""
     policy = ctx.control.policy
     needed = policy.get_cross_agent_facts(intent.topic)
@@ -88,9 +89,7 @@ def list_shares(ctx: GateContext, intent: Intent, job: JobEntry, reading: Readin
             if window.over == "owner":
                 owner_prefix = f"{ctx.control.get_agent_owner(intent.agent_id) or intent.agent_id}/"
             group = f"{owner_prefix}{action.window_groups.get(window.fact, '')}"
-            counted_slice = job.counted.window_slices.get(window.name, -1)
-            increase = job.counted.raise_share(window.name, amount)
-            shares.append(Share(window=window.name, group=group, amount=amount, slice=counted_slice, increase=increase))
+            shares.append(Share(window=window.name, group=group, amount=amount))
     return shares
 
 
@@ -100,7 +99,7 @@ def store_answer(job: JobEntry, event: ComparisonAnswered) -> bool:
         return False
     totals = {total.window: total.amount for total in event.totals}
     job.pending.cross_agent_answer = CrossAgentAnswer(event.same, totals)
-    job.counted.window_slices.update({total.window: total.slice for total in event.totals})
+    job.counted.desk_shares = event.counted
     return True
 
 

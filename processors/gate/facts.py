@@ -33,7 +33,7 @@ from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, com
 from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.features import Observation
-from sluicegate.policies.rules.windows import COUNT, Slices, Window, add_to_window, get_oldest_slice, sum_window
+from sluicegate.policies.rules.windows import COUNT, Slices, Window, get_oldest_slice, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import (
     Findings,
@@ -41,10 +41,11 @@ from sluicegate.policies.snapshot.subject import (
     compute_window_share,
     compute_window_value,
 )
+from sluicegate.processors.base.shares import count_share
 from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.events import Fact, Intent, Reading
+from sluicegate.schemas.events import Fact, Intent, Reading, Share
 from sluicegate.schemas.tool_definitions import definition_hash
 
 WINDOWS_MAX: Final = 64
@@ -371,11 +372,7 @@ def _count_recent(state: GateState, at_ms: int) -> int:
 def _update_windows(
     history: AgentHistory, counted: Counted, action: Action, facts: Mapping[str, FactValue]
 ) -> dict[str, FactValue]:
-    """Add this intent to the agent's time windows and return their sums. An unknown amount gives an unknown sum.
-
-    A job that is judged again is not added again, unless the slice in which it was counted has left the window. If a
-    reviewer has raised its amount, the difference is added.
-    """
+    """Add this intent to the agent's time windows and return their sums. An unknown amount gives an unknown sum."""
     at_ms = history.at_ms
     windows = [window for window in history.policy.windows if window.over == "agent"]
     stored: dict[str, Slices] = history.state.windows
@@ -388,17 +385,12 @@ def _update_windows(
         if share is None:
             sums[window.name] = None
             continue
-        name = f"{action.window_groups.get(window.fact, '')}/{window.name}"
-        if name not in stored and len(stored) >= WINDOWS_MAX:
-            name = f"*/{window.name}"
-        slices = stored.get(name, {})
-        is_counted = counted.window_slices.get(window.name, -1) >= get_oldest_slice(window, at_ms)
-        increase = counted.raise_share(window.name, share)
-        if is_counted and increase:
-            slices = stored[name] = add_to_window(slices, window, at_ms, increase)
-        elif not is_counted:
-            slices = stored[name] = add_to_window(slices, window, at_ms, share)
-            counted.window_slices[window.name] = at_ms // window.slice_ms
+        group = action.window_groups.get(window.fact, "")
+        if f"{group}/{window.name}" not in stored and len(stored) >= WINDOWS_MAX:
+            group = "*"
+        name, wanted = f"{group}/{window.name}", Share(window=window.name, group=group, amount=share)
+        slices, own = count_share(stored.get(name, {}), window, at_ms, wanted, counted.own_shares.values())
+        stored[name], counted.own_shares[name] = slices, own
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))
     return sums
 

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.processors.base.context import PROPAGATED_HEADERS
 from sluicegate.processors.gate.conversation_grants import find_earlier_grant
 from sluicegate.processors.gate.state import (
@@ -100,6 +101,9 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         session=intent.session if by_agent else None,
         earlier_grant_id=find_earlier_grant(ctx, intent),
     )
+    if AMOUNT in action.facts and action.facts[AMOUNT].money:
+        amount_usd = job.judged.routing_facts.get(AMOUNT)
+        grant_event.amount_usd = -1.0 if amount_usd is None else amount_usd
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
         close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
@@ -166,6 +170,11 @@ def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
 
 
 def _compute_start_deadline(ctx: GateContext, job: JobEntry) -> int:
-    """Return when the job must have started. A grant during emergency access ends with it."""
+    """Return when the job must have started. A grant ends with its emergency access, and with a time window."""
     start_by_ms: int = ctx.at_ms + ctx.control.settings.start_within_sec * 1000
+    for name in job.judged.time_facts:
+        hours = ctx.control.policy.between[name]
+        zone = ctx.control.find_zone(hours.zone)
+        if zone is not None and (change_ms := hours.find_change_ms(zone, ctx.state.at_ms, start_by_ms)) is not None:
+            start_by_ms = change_ms - 1
     return min(start_by_ms, job.approval.break_glass_until_ms) if job.approval.break_glass_until_ms else start_by_ms

@@ -76,8 +76,16 @@ def judge(
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
     judgement, rules = _apply_earlier_denial(ctx, intent, job, judgement, rules)
     job.judged.routing_facts = policy.requests.select_routing_facts(computed.subject.facts)
+    job.judged.claimed_tags = sorted(computed.subject.claimed_tags)
+    job.judged.time_facts = read_time_facts(ctx, intent)
     job.judged.is_only_observed = is_only_observed(judgement)
     return Ruling(reading, computed, judgement, rules, as_enforced)
+
+
+def read_time_facts(ctx: GateContext, intent: Intent) -> dict[str, bool | None]:
+    """Return the current values of the facts of `between` on which a decision about a job can depend."""
+    windows = ctx.control.policy.get_time_windows(intent.topic)
+    return {name: ctx.control.is_within(name, hours, ctx.state.at_ms) for name, hours in windows.items()}
 
 
 def is_only_observed(judgement: Judgement) -> bool:

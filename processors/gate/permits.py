@@ -29,7 +29,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.people.requests import AMOUNT, check_permit, choose_maximum, merge_permits
+from sluicegate.policies.people.requests import AMOUNT, Requirement, check_permit, choose_maximum, merge_permits
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
 from sluicegate.policies.rules.evaluate import FactValue
 from sluicegate.policies.snapshot.compile import CompiledPolicy
@@ -130,13 +130,22 @@ class _Prompts(msgspec.Struct):
 
 
 def find_coverage(
-    ctx: GateContext, intent: Intent, reasons: Reasons, scopes: Sequence[Scope], *, accepts_user: bool
+    ctx: GateContext,
+    intent: Intent,
+    reasons: Reasons,
+    scopes: Sequence[Scope],
+    asked: Mapping[str, list[Requirement]],
+    *,
+    accepts_user: bool,
 ) -> Coverage:
     """Find the permits for the reasons of a job, given the ``scopes`` in its reading. None of them is used yet.
 
     ``accepts_user`` says whether the agent's user could confirm this job. Their earlier confirmation covers no other.
+    ``asked`` has the requirements of each rule, by its key.
     """
     liftable = [*_iter_liftable(ctx.control.policy, reasons, scopes)]
+    for scope, _ in liftable:
+        scope.queues = sorted({requirement.queue for rule in scope.rules for requirement in asked[rule]})
     digests = {digest for scope, _ in liftable for digest in scope.digests}
     candidates = store.iter_valid_permits(ctx, digests) if digests else ()
     permits = [permit for permit in candidates if _applies_to(ctx, permit, intent, reasons.rest.facts)]
@@ -190,9 +199,10 @@ def suspend_during_prompt(ctx: GateContext, intent: Intent) -> None:
 
 
 def _names(permit: store.StoredPermit, scope: Scope) -> bool:
-    """Return whether a permit names a scope, and was given under all rules that ask about it now."""
+    """Return whether a permit names a scope, and was given under all rules and queues that are asked now."""
     return any(
-        named.digest in scope.digests and {*scope.rules} <= {*named.rules} for named in permit.given.chosen_scopes
+        named.digest in scope.digests and {*scope.rules} <= {*named.rules} and {*scope.queues} <= {*named.queues}
+        for named in permit.given.chosen_scopes
     )
 
 

@@ -203,7 +203,7 @@ class _ProbeMaker:
             return None
         # The desk must not count a probe, so its answer is made up from the sums of the real request.
         before = {fact.name: round((fact.value or 0) * 10**6) for fact in self._source.facts}
-        shares = list_shares(ctx, intent, job, reading)
+        shares = list_shares(ctx, intent, reading)
         answer = CrossAgentAnswer(None, {share.window: before.get(share.window, 0) + share.amount for share in shares})
         supplied = list_cross_agent_facts(ctx.control.policy, call.topic, reading, answer)
         decide_on_reading(ctx, intent, job, reading, supplied)

@@ -41,7 +41,7 @@ def refuse_at_request_limit(ctx: GateContext, intent: Intent, job: JobEntry, rea
 
 def _needs_request(scratch: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> bool:
     # The desk has not been asked about other jobs yet. A job that needs a request only because of them is held later.
-    own_shares = {share.window: share.amount for share in list_shares(scratch, intent, job, reading)}
+    own_shares = {share.window: share.amount for share in list_shares(scratch, intent, reading)}
     supplied = list_cross_agent_facts(scratch.control.policy, intent.topic, reading, CrossAgentAnswer(None, own_shares))
     ruling = judge(scratch, intent, job, reading, trust.get_level(scratch, intent.topic), supplied)
     return choose_whom_to_ask(scratch, intent, job, ruling) is None

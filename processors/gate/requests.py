@@ -148,7 +148,8 @@ def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
 
 
 def _to_request_subject(intent: Intent, job: JobEntry) -> RequestedAction:
-    return RequestedAction(intent.agent_id, intent.topic, frozenset(job.judged.tags), job.judged.routing_facts)
+    tags, claimed_tags = frozenset(job.judged.tags), frozenset(job.judged.claimed_tags)
+    return RequestedAction(intent.agent_id, intent.topic, tags, job.judged.routing_facts, claimed_tags)
 
 
 def request_break_glass_review(
@@ -200,9 +201,14 @@ def build_job_request(
             "on_timeout": terms.on_timeout,
             "thresholds": terms.thresholds,
             "extension_sec": terms.extension_sec,
+            "counts_working_hours": terms.counts_working_hours,
             "editable": list(policy.get_editable_paths(rules)),
         }
         queue, tier = terms.queue, terms.tier
+    elif kind == "lost_attempt":
+        people = job.judged.terms or _get_terms(ctx, intent, job, rules, all_evaluated=False)
+        queue, tier = people.queue, people.tier
+        term_fields = {"thresholds": people.thresholds}
     else:
         action = policy.get_action(intent.topic)
         queue, tier = policy.requests.choose_queue_and_tier(action, _to_request_subject(intent, job))

@@ -24,7 +24,7 @@ from sluicegate.processors.gate.facts import (
     get_history,
 )
 from sluicegate.processors.gate.grant import grant_job
-from sluicegate.processors.gate.judge import Ruling, judge
+from sluicegate.processors.gate.judge import Ruling, judge, read_time_facts
 from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content
 from sluicegate.processors.gate.read_outside import read_within_budget
 from sluicegate.processors.gate.request_limit import refuse_at_request_limit
@@ -208,8 +208,8 @@ def _to_observed(judgement: Judgement) -> Observed:
 def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Continue a job that has waited, unless it was revoked, erased or paused in the meantime.
 
-    A job that is allowed or approved gets its next attempt. It is judged again first if the policy has changed, or if
-    the emergency access that covered it has ended.
+    A job that is allowed or approved gets its next attempt. It is judged again first if the policy has changed, if a
+    time window has opened or closed, or if the emergency access that covered it has ended.
     """
     # A job whose content is erased can never run, so its agent need not wait for the end of a pause.
     if (content := open_or_close(ctx, intent, job)) is None:
@@ -223,7 +223,11 @@ def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         decide_on_reading(ctx, intent, job, pending.reading, supplied)
     elif not approval.is_complete:
         decide(ctx, content, job)
-    elif job.judged.policy_digest != policy.snapshot_digest or 0 < approval.break_glass_until_ms <= ctx.at_ms:
+    elif (
+        job.judged.policy_digest != policy.snapshot_digest
+        or 0 < approval.break_glass_until_ms <= ctx.at_ms
+        or job.judged.time_facts != read_time_facts(ctx, intent)
+    ):
         job.judged.again_after = approval.request_id
         decide(ctx, content, job)
     else:

@@ -20,6 +20,8 @@ from typing import Any, Final, Literal, TypedDict
 
 import msgspec
 
+from sluicegate.policies.people.requests import RequestSettings, Requirement
+from sluicegate.policies.rules.windows import COUNT, parse_window, remove_from_window
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
@@ -49,6 +51,7 @@ from sluicegate.schemas.events import (
     SameAction,
     Scope,
     Sealed,
+    Share,
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import REQUESTS
@@ -69,6 +72,8 @@ CANCELLATION_SCOPE: Final = "cancellation"
 WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
 NO_CONSTRAINTS: Final = "{}"
+NOT_RUN: Final = ("denied", "expired", "withdrawn", "lapsed")
+"""The outcomes of a job that has certainly not run."""
 LOST_ATTEMPT_SUFFIX: Final = "; an earlier attempt was lost, so its effect is unknown"
 _LOST_RECORDS_REASON: Final = "the log has lost records, so this job may have run"
 BY_LOST_RECORDS: Final = "lost-records"
@@ -156,10 +161,10 @@ class PermitOffer(msgspec.Struct, omit_defaults=True):
 class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
     """Where a job was counted in its agent's history, so that judging it again does not count it twice."""
 
-    window_slices: dict[str, int] = {}
-    """For each time window that has counted the job, the number of the slice in which it was counted."""
-    window_shares: dict[str, int] = {}
-    """What those windows have counted for the job, in millionths."""
+    own_shares: dict[str, Share] = {}
+    """What the agent's own time windows have of the job, by their names in `GateState.windows`."""
+    desk_shares: list[Share] = []
+    """What the sums over several agents have of the job. While the desk is being asked, its answer has this."""
     created_files: tuple[str, list[int]] | None = None
     """The name of its conversation's `FileMarks` entry, and the hashes to add there if the job succeeds."""
     earlier_tries: int = -1
@@ -168,12 +173,6 @@ class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The hash by which retries of the same action are recognised."""
     features: list[int] = []
     """The job's features for the anomaly score."""
-
-    def raise_share(self, window: str, share: int) -> int:
-        """Remember the job's share of a window. Return by how much it has grown, as after a reviewer's edit."""
-        before = self.window_shares.get(window, share)
-        self.window_shares[window] = max(before, share)
-        return max(0, share - before)
 
 
 class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -199,6 +198,11 @@ class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The tags that the job was judged by. They also count when an operator pauses or revokes by tag."""
     routing_facts: dict[str, float | bool | None] = {}
     """The facts that determine the queue and tier of the job's requests."""
+    claimed_tags: list[str] = []
+    time_facts: dict[str, bool | None] = {}
+    """The facts of `between` on which the decision depends. If one changes, the job is judged again."""
+    terms: RequestSettings | None = None
+    """Whom the job's rules ask. The same people decide whether it may repeat a lost attempt."""
     title: Sealed | None = None
     is_only_observed: bool = False
     """Whether rules in observe mode would have held or denied the job, where the enforced rules did not."""
@@ -211,8 +215,10 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     request_id: str | None = None
     requests: int = 0
-    satisfied_rules: list[tuple[str, str, str]] = []
-    """Layer, id and content hash of the rules that an approval, a permit or a confirmation has satisfied."""
+    asked: dict[str, list[Requirement]] = {}
+    """What each rule of the latest judgement requires, by the rule's key. The policy may change before the answer."""
+    met: list[Requirement] = []
+    """The requirements that an approval, a permit or a confirmation has satisfied."""
     basis: list[Basis] = []
     """What has satisfied those rules, the latest first."""
     is_complete: bool = False
@@ -259,16 +265,12 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
 
     def satisfy(self, rules: Iterable[RuleRef], *basis: Basis) -> None:
         """Record that these rules no longer make the job wait, and why."""
-        self.satisfied_rules = [*self.satisfied_rules, *((rule.layer, rule.id, rule.content_hash) for rule in rules)]
+        self.met = [*dict.fromkeys([*self.met, *(one for rule in rules for one in self.asked.get(rule.key, ()))])]
         self.basis = [*dict.fromkeys([*basis, *self.basis])]
-
-    def list_unmet(self, rules: Iterable[RuleRef]) -> list[RuleRef]:
-        """Return those of the rules that nothing has satisfied yet."""
-        return [rule for rule in rules if (rule.layer, rule.id, rule.content_hash) not in self.satisfied_rules]
 
     def invalidate(self) -> None:
         """Let all rules ask again."""
-        self.satisfied_rules, self.basis = [], []
+        self.met, self.basis = [], []
 
     def list_offered_targets(self) -> list[str]:
         """Return the digests of the targets that people are asked about."""
@@ -560,6 +562,8 @@ def close_job(
         **copy_user(intent),
         is_refused=is_refused and not job.attempt.lost,
     )
+    if is_refused and not job.attempt.lost:
+        release_amounts(ctx, intent.job_id, job.counted, outcome)
     mark_closed(ctx, intent, job, outcome)
     save_job(ctx, intent.job_id, job)
 
@@ -593,10 +597,32 @@ def end_action(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutc
     job.judged.action_hash = ""
 
 
+def release_amounts(ctx: GateContext, job_id: str, counted: Counted, outcome: JobOutcome) -> None:
+    """Take a job that has certainly not run out of all sums.
+
+    It stays in the counts, which limit how often agents try.
+    """
+    windows = ctx.state.windows
+    for name, share in counted.own_shares.items():
+        if name in windows and not _is_count(share):
+            windows[name] = remove_from_window(windows[name], share.slice, share.amount)
+    if released := [share for share in counted.desk_shares if not _is_count(share)]:
+        ended = ActionEnded(job_id=job_id, agent_id=ctx.key, desk=DEFAULT_DESK, outcome=outcome, released=released)
+        ctx.send(REQUESTS, DEFAULT_DESK, ended, derive_id("released", ctx.key, ctx.state.seq))
+    counted.own_shares, counted.desk_shares = {}, []
+
+
+def _is_count(share: Share) -> bool:
+    window = parse_window(share.window)
+    return window is None or window.fact == COUNT
+
+
 def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:
     """Mark the entry as closed. The caller saves it."""
     unmark_in_flight(ctx, job)
     end_action(ctx, intent, job, outcome)
+    if outcome in NOT_RUN:
+        release_amounts(ctx, intent.job_id, job.counted, outcome)
     job.phase = "closed"
     job.outcome = outcome
     job.forget_at_ms = ctx.at_ms + ctx.control.settings.idempotency_window_sec * 1000

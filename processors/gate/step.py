@@ -63,6 +63,8 @@ from sluicegate.processors.gate.requests import open_request
 from sluicegate.processors.gate.reviews import on_break_glass_review, on_second_review
 from sluicegate.processors.gate.stages import close_if_revoked, close_unreadable, decide, open_or_close, resume
 from sluicegate.processors.gate.state import (
+    NOT_RUN,
+    Counted,
     GateContext,
     GateState,
     JobEntry,
@@ -75,6 +77,7 @@ from sluicegate.processors.gate.state import (
     journal_repeat,
     load_job,
     mark_in_flight,
+    release_amounts,
     save_job,
     timer_name,
 )
@@ -349,6 +352,7 @@ def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Reso
         job.attempt.retry_approval = basis
     else:
         approval.satisfy(event.rules, basis)
+        approval.met = [requirement.rename(event.renamed) for requirement in approval.met]
     job.judged.constraints, approval.is_complete = event.constraints, True
     for person in people:
         audits.record_approver(job, person)
@@ -382,6 +386,8 @@ def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
     job = load_job(ctx, event.job_id)
     if job is None or not cross_agent.store_answer(job, event):
         ctx.note("compared", "nothing waits for this answer", event.job_id, event.agent_id)
+        if job is not None and job.outcome is not None and job.outcome in NOT_RUN:
+            release_amounts(ctx, event.job_id, Counted(desk_shares=event.counted), job.outcome)
         return
     resume(ctx, decode_intent(ctx, job), job)
 

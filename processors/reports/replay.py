@@ -41,9 +41,11 @@ from sluicegate.processors.gate.facts import (
 from sluicegate.processors.gate.judge import Ruling, add_requested_approval, is_only_observed
 from sluicegate.processors.gate.read import Content, Unreadable, open_content
 from sluicegate.processors.gate.state import (
+    NOT_RUN,
     REQUEST_LIMIT_SCOPE,
     create_job,
     entry_name,
+    release_amounts,
     save_job,
 )
 from sluicegate.processors.gate.step import learn_from_result
@@ -327,6 +329,8 @@ class LogReplay:
             past_answers.follow_confirmation(gate, job, event.answer)
             save_job(gate, event.job_id, job.entry)  # the gate looks here for prompts that are still open
         elif isinstance(event, Closed):
+            if event.outcome in NOT_RUN or event.is_refused:
+                release_amounts(gate, event.job_id, job.entry.counted, event.outcome)
             self._on_closed(gate, job, event)
 
     def _on_decision(self, gate: DryGate, job: ReplayedJob | None, event: Decision) -> None:
@@ -343,6 +347,8 @@ class LogReplay:
             shown = identical_calls.list_for_reviewer(gate, job.intent, job.entry)
             job.entry.approval.shown_denials = identical_calls.list_denials(shown)
         if event.decision == "DENY":
+            if job is not None and not event.after_lost_attempt:
+                release_amounts(gate, event.job_id, job.entry.counted, "denied")
             gate.delete(entry_name(event.job_id))
             self._jobs.pop((event.agent_id, event.job_id), None)
 

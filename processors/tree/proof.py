@@ -29,7 +29,7 @@ from sluicegate.schemas import events as ev
 from sluicegate.schemas.catalogue import load_schema
 from sluicegate.schemas.codec import read_schema_id
 from sluicegate.schemas.errors import BadInput, NoSuchJob, Unavailable
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import BY_POLICY, WORKFLOW
 from sluicegate.schemas.model_sign_off import build_sign_off_request
 from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.snapshot_parts import Manifest, read_manifest
@@ -354,6 +354,12 @@ class _Selection:
             if isinstance(event, ev.Command) and event.kind == "break_glass":
                 # The policy at that time limits how long emergency access may last.
                 yield from self._find_last(ACTIVATIONS, 1, record.offset)
+            elif isinstance(event, ev.RequestEscalated) and event.renamed:
+                # The policies before and after the change show that the queue was renamed.
+                yield from self._find_last(ACTIVATIONS, 2, event.control_offset)
+            elif isinstance(event, ev.Resolved) and (event.by or "").startswith(BY_POLICY):
+                # The policy at that time says who was on duty.
+                yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, (ev.DutyChanged, ev.PermitCommandAccepted, ev.RequestEscalated, ev.ModelAnswered)):
                 # The policy at that time has the signer's key, and names the queue to which a request escalates.
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)

@@ -19,14 +19,14 @@ from typing import Final
 from sluicegate.policies.parsing.hours import Hours, find_time_zone
 from sluicegate.schemas.events import Decision, Journal
 
-GUESSES_MAX: Final = 256
-"""The most combinations of values that are tried for a step that has not recorded its facts."""
+GUESSES_MAX: Final = 400
+"""The most combinations of time zones that are tried for a step that has not recorded its facts."""
 CLOCK_CHANGE_MAX: Final = datetime.timedelta(hours=2)
 """By how much two versions of the time zone data may differ: a new standard time, plus summer time."""
 _OFFSETS: Final = tuple(datetime.timedelta(minutes=minutes) for minutes in range(-12 * 60, 14 * 60 + 1, 15))
 """Every offset from UTC that a country uses."""
-Values = dict[str, bool | None]
-"""Facts of `between` by name. None means that the time zone is unknown."""
+Zones = dict[str, datetime.tzinfo | None]
+"""Time zones by name. None means that the zone is unknown."""
 
 
 class RecordedHours:
@@ -34,12 +34,19 @@ class RecordedHours:
 
     def __init__(self, events: Sequence[Journal]) -> None:
         self._events = events
-        self._unrecorded: dict[str, dict[str, tuple[Hours, int]]] = {}
-        """By zone and name: the facts that the step has asked for and no event has, each with the step's time."""
-        self.guess: Values = {}
-        """Values for those facts, from `list_guesses`."""
+        self._unrecorded: set[str] = set()
+        """The zones that the step has used for something that no fact records, such as a deadline."""
+        self.guess: Zones = {}
+        """What those zones may have been, from `list_guesses`."""
         self.differs = False
         """Whether an answer was not the one that this machine's data gives."""
+
+    def find_zone(self, name: str) -> datetime.tzinfo | None:
+        """Return this machine's time zone of that name, or the current guess."""
+        if name != "UTC":
+            self._unrecorded.add(name)
+        self.differs |= name in self.guess
+        return self.guess.get(name, find_time_zone(name))
 
     def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
         """As `Hours.contains`, but with the recorded value of the fact ``name``, if time zone data can explain it."""
@@ -48,51 +55,38 @@ class RecordedHours:
             return local_value
         facts = (fact for event in self._events if isinstance(event, Decision) for fact in event.facts)
         fact = next((fact for fact in facts if fact.name == name), None)
-        if fact is not None:
-            gate_value = fact.typed_value
-        else:
-            self._unrecorded.setdefault(hours.zone, {})[name] = hours, at_ms
-            gate_value = self.guess.get(name, local_value)
+        if fact is None:
+            guessed = self.find_zone(hours.zone)
+            return None if guessed is None else hours.contains_in(guessed, at_ms)
+        gate_value = fact.typed_value
         if gate_value is local_value:
             return local_value
         if gate_value is None:  # The gate may not have known the zone at all.
             self.differs = True
             return None
-        zones = _list_possible_zones(hours.zone, at_ms)
+        zones = list_possible_zones(hours.zone, at_ms)
         if any(hours.contains_in(zone, at_ms) is gate_value for zone in zones):
             self.differs = True
             return bool(gate_value)
         # No time zone data explains the gate's value. With ours, the replay reports the mismatch.
         return local_value
 
-    def list_guesses(self) -> Iterator[Values]:
-        """Yield the values that other time zone data could have given the facts that no event has.
-
-        The gate writes no decision when it holds or refuses a job whose agent has too many open requests.
-        """
-        if not self._unrecorded:
-            return
-        values_by_zone = [_list_possible_values(facts) for facts in self._unrecorded.values()]
-        for choice in islice(product(*values_by_zone), GUESSES_MAX):
-            yield {name: value for values in choice for name, value in values.items()}
+    def list_guesses(self) -> Iterator[Zones]:
+        """Yield what other time zone data could have made of the zones whose effect no fact records."""
+        names = sorted(self._unrecorded)
+        if names:
+            choices = ([None, *list_possible_zones(name, self._events[0].at_ms)] for name in names)
+            yield from (dict(zip(names, zones, strict=True)) for zones in islice(product(*choices), GUESSES_MAX))
 
 
-def _list_possible_zones(name: str, at_ms: int) -> list[datetime.timezone]:
+def list_possible_zones(name: str, at_ms: int) -> list[datetime.tzinfo]:
     """Return the offsets that other data can give a zone at this time; all offsets if this machine lacks the zone."""
+    if name == "UTC":
+        return [datetime.UTC]
     zone = find_time_zone(name)
     local_offset = None
     if zone is not None:
         local_offset = datetime.datetime.fromtimestamp(at_ms / 1000, zone).utcoffset()
-    if local_offset is None:
+    if zone is None or local_offset is None:
         return [datetime.timezone(offset) for offset in _OFFSETS]
-    return [datetime.timezone(offset) for offset in _OFFSETS if abs(offset - local_offset) <= CLOCK_CHANGE_MAX]
-
-
-def _list_possible_values(facts: dict[str, tuple[Hours, int]]) -> list[Values]:
-    """Return each combination of values that the facts of one zone can have, including that the zone is unknown."""
-    first_hours, step_ms = next(iter(facts.values()))
-    zones = _list_possible_zones(first_hours.zone, step_ms)
-    combinations = {tuple(hours.contains_in(zone, at_ms) for hours, at_ms in facts.values()) for zone in zones}
-    with_known_zone: list[Values] = [dict(zip(facts, values, strict=True)) for values in sorted(combinations)]
-    with_unknown_zone: Values = dict.fromkeys(facts)
-    return [*with_known_zone, with_unknown_zone]
+    return [zone, *(datetime.timezone(offset) for offset in _OFFSETS if abs(offset - local_offset) <= CLOCK_CHANGE_MAX)]

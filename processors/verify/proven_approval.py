@@ -27,9 +27,10 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from sluicegate.policies.people.offers import is_barred
-from sluicegate.policies.people.requests import RequestedAction, merge_permits
+from sluicegate.policies.people.requests import RequestedAction, Requirement, merge_permits
+from sluicegate.policies.people.shifts import is_long_enough, list_duty
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds
+from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds, list_named_groups
 from sluicegate.policies.rules.evaluate import Subject
 from sluicegate.policies.snapshot.reasons import (
     Reasons,
@@ -45,11 +46,13 @@ from sluicegate.processors.gate.permit_store import StoredPermit
 from sluicegate.processors.gate.permits import compute_share, covers_user
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
+from sluicegate.processors.verify.local_time import list_possible_zones
 from sluicegate.processors.verify.proven_model import find_approving_answer, find_sign_off
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, is_in_conversation
+from sluicegate.schemas.queue_renames import chain_renames, rename_groups, rename_queues
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
 from sluicegate.streams.control.scopes import is_covered
@@ -67,6 +70,11 @@ class JudgedIntent(NamedTuple):
     control: Control
     subject: Subject
 
+    def list_requirements(self, rule: ev.RuleRef) -> list[Requirement]:
+        """Return what a rule asks of this job."""
+        policy, requested = self.control.policy, RequestedAction.from_subject(self.subject)
+        return policy.requests.list_requirements(rule, policy.get_action(requested.topic), requested)
+
 
 class Edit(NamedTuple):
     """A reviewer's edit. It replaces the job with ``replaced_hash``; ``sha256`` is the hash of the edited payload."""
@@ -80,8 +88,8 @@ class _Submission:
     """What the decisions so far have settled about one submission of the job."""
 
     def __init__(self) -> None:
-        self.met: dict[str, str] = {}
-        """For the key of each rule that was met, a phrase for the report that says how."""
+        self.met: dict[Requirement, str] = {}
+        """For each requirement that was met, a phrase for the report that says how."""
         self.bases: list[set[ev.Basis]] = []
         """What has met rules, with one set for each decision that needed something new."""
         self.constraints: list[str] = []
@@ -205,11 +213,15 @@ class ApprovalChecker:
         if any(rule.layer == GATE_LAYER for rule in decision.rules):
             # The gate adds its own rule when earlier constraints no longer fit the policy. It then asks from scratch.
             submission.met, submission.bases, submission.constraints = {}, [], []
-        unmet = [rule for rule in decision.rules if rule.key not in submission.met]
+        policy, requested = judged.control.policy, RequestedAction.from_subject(judged.subject)
+        unmet = policy.requests.list_unmet(decision.rules, policy.get_action(decision.topic), requested, submission.met)
         if unmet or decision.request_id:  # The gate also asks again if a second reviewer has disagreed.
             self._meet_rules(judged, unmet, submission)
         emergency = self._find_emergency_access(judged)
-        ways = [submission.met.get(rule.key, emergency) or "" for rule in decision.rules]
+        required = (one for rule in decision.rules for one in judged.list_requirements(rule))
+        ways = [submission.met.get(one, emergency) or "" for one in required]
+        renamed = self._find_renames(decision.request_id or "")
+        submission.met = {one.rename(renamed): way for one, way in submission.met.items()}
         if decision.request_id is not None:
             return ways if decision.request_id in self._approvals else []
         if decision.submitted_hash:  # The job was judged again only because the approval has edited it.
@@ -249,7 +261,7 @@ class ApprovalChecker:
                 for permit_id in decision.permit_ids:
                     submission.constraints += [sent.constraints for _, sent in self._list_approvals(permit_id)]
         for rule in met_rules:
-            submission.met[rule.key] = way
+            submission.met |= dict.fromkeys(judged.list_requirements(rule), way)
         if met_rules:
             submission.bases.append(self._derive_basis(decision))
 
@@ -361,7 +373,9 @@ class ApprovalChecker:
     def _find_vote_fault(self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]) -> str | None:
         """Return why these verdicts do not approve the request, or None. The request's terms must have been checked."""
         if not counted:
-            return None if request.on_timeout == "approve" else "has no approval, and its policy needs one"
+            if request.on_timeout != "approve":
+                return "has no approval, and its policy needs one"
+            return None if self._was_watched(request) else "was approved by silence although nobody was on duty"
         if fault := self._find_voter_fault(counted, self._list_queues(request, request.queue)):
             return fault
         for verdict in counted:
@@ -374,7 +388,7 @@ class ApprovalChecker:
     def _find_quorum_fault(self, request: ev.ApprovalRequest, counted: Sequence[ev.VerdictAccepted]) -> str | None:
         """Return why these verdicts of eligible people are not enough to approve the request, or None."""
         votes = [CountedVerdict(verdict.acting_for or verdict.approver_id, verdict.verdict) for verdict in counted]
-        by_desk = [Thresholds(desk, request.rules, request.thresholds) for desk in self._desks]
+        by_desk = [self._build_thresholds(desk, request) for desk in self._desks]
         if votes[-1].verdict == "deny" or all(thresholds.is_denied(votes) for thresholds in by_desk):
             return "was approved although people had denied it"
         # If somebody has edited the payload, only the last editor counts. The others have approved another payload.
@@ -430,19 +444,63 @@ class ApprovalChecker:
         ids = (*desk.list_ids(member), *desk.list_ids(accepted.approver_id))
         if desk.is_read_only(accepted.approver_id) or any(is_barred(request, name) for name in ids):
             return False
-        thresholds = Thresholds(desk, request.rules, request.thresholds)
-        return thresholds.is_eligible(member, self._list_queues(request, request.queue), request.queue)
+        return self._build_thresholds(desk, request).is_eligible(member)
+
+    def _build_thresholds(self, desk: DeskTerms, request: ev.ApprovalRequest) -> Thresholds:
+        """Return a request's requirements under one policy, with the names that its queues have there."""
+        renamed = {old: new for old, new in self._find_renames(request.request_id).items() if old not in desk.queues}
+        reachable = self._list_queues(request, request.queue)
+        moves = [move.queue for move in self._list_moves(request.request_id) if move.queue in reachable]
+        # A rebalanced request can have been anywhere, but that adds nobody to a threshold.
+        others = [] if list_named_groups(request.thresholds) else sorted(reachable - {request.queue, *moves})
+        queues = rename_queues([request.queue, *moves, *others], renamed)
+        if any(request.queue in other.queues for other in self._desks):  # not everybody serves a queue that is gone
+            queues = [queue for queue in queues if queue in desk.queues]
+        return Thresholds(desk, request.rules, rename_groups(request.thresholds, renamed), queues)
+
+    def _list_moves(self, request_id: str) -> list[ev.RequestEscalated]:
+        moves = (move for move in self._records.list_all(ev.RequestEscalated) if move.request_id == request_id)
+        return sorted(moves, key=lambda move: move.seq)
+
+    def _find_renames(self, request_id: str) -> dict[str, str]:
+        """Return those new names that the desk has given a request's queues which follow from the policies."""
+        renamed: dict[str, str] = {}
+        for move in self._list_moves(request_id):
+            renamed = chain_renames(
+                renamed, dict(pair for pair in move.renamed.items() if self._records.is_renamed(*pair))
+            )
+        return renamed
+
+    def _was_watched(self, request: ev.ApprovalRequest) -> bool:
+        """Return whether any reviewer can have been on duty.
+
+        A proof lacks the logins and delegations of silent people.
+        """
+        ends_ms = [end.at_ms for end in self._records.list_all(ev.Resolved) if end.request_id == request.request_id]
+        life = request.created_at_ms, max([request.expires_at_ms, *ends_ms])
+        return any(desk.oidc is not None for desk in self._desks) or any(
+            is_long_enough(list_duty(desk, person, life, {name: zone}.get), request.expires_at_ms - life[0])
+            for desk in self._desks
+            for person in desk.people
+            if not is_barred(request, person.id) and (name := person.hours.zone if person.hours else "UTC")
+            for zone in list_possible_zones(name, life[0])
+        )
 
     def _list_queues(self, request: ev.ApprovalRequest, first: str) -> set[str]:
         """Return the queues that a request can have been in: the first, and those that the policy lets it reach."""
         queues = {first}
         if request.tier != "high":
             queues |= {queue for desk in self._desks if desk.auto_rebalance for queue in desk.queues}
-        for escalation in sorted(self._records.list_all(ev.RequestEscalated), key=lambda event: event.seq):
+        routes = {group for threshold in request.thresholds if threshold.is_route for group in threshold.groups}
+        for move in self._list_moves(request.request_id):
+            for known in (queues, routes):
+                known.update(
+                    [new for old, new in move.renamed.items() if old in known and self._records.is_renamed(old, new)]
+                )
             # A recorded escalation counts only if a policy escalates to that queue.
             above = {desk.get_escalation_queue(queue) for desk in self._desks for queue in queues}
-            if escalation.request_id == request.request_id and escalation.queue in above:
-                queues.add(escalation.queue)
+            if move.queue in above or (move.queue in routes and first == request.queue):
+                queues.add(move.queue)
         return queues
 
     # --- confirmations, permits and emergency access
@@ -482,7 +540,8 @@ class ApprovalChecker:
         # A permit chooses among the offered scopes by their numbers, which start at 1.
         if not all(1 <= number <= len(given.offered_scopes) for number in given.permit.scopes):
             return False
-        if not any(rule.key in scope.rules for scope in given.chosen_scopes):
+        asked = {requirement.queue for requirement in judged.list_requirements(rule)}
+        if not any(rule.key in scope.rules and asked <= {*scope.queues} for scope in given.chosen_scopes):
             return False
         if not self._is_within_limits(judged, given):
             return False
@@ -505,9 +564,17 @@ class ApprovalChecker:
                 request = replace(request, tier="high")
             queues = self._list_queues(request, settings.route)
             return any(desk.can_serve(vote.member, queue) for desk in self._desks for vote in votes for queue in queues)
+        source = self._records.find_request(given.permit_id)
+        routed = {settings.route} if settings.route else set()
+        if settings.route and source is not None:
+            routed = self._list_queues(replace(source, tier="high"), settings.route)
         thresholds = [
             ev.Threshold(
-                layer=rule.layer, rule=rule.id, approve=quorum.approve, deny=quorum.deny, groups=list(quorum.groups)
+                layer=rule.layer,
+                rule=rule.id,
+                approve=quorum.approve,
+                deny=quorum.deny,
+                groups=[*(quorum.groups or routed)],
             )
             for quorum in settings.any_of
         ]
@@ -639,7 +706,7 @@ def _find_request_fault(
     # the rules that the first match had hidden.
     if not unmet_keys <= set(request_keys) <= set(known_rules):
         return "has other rules than its decision"
-    requested = RequestedAction(intent.agent_id, intent.topic, frozenset(decision.risk_tags), judged.subject.facts)
+    requested = RequestedAction.from_subject(judged.subject)
     rules = [known_rules[key] for key in request_keys]
     is_routine = not decision.errors and not list_denials(request.identical_calls)
     terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=is_routine)

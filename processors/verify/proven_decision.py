@@ -25,6 +25,7 @@ from sluicegate.policies.snapshot.subject import (
     compute_first_window_value,
     evaluate_conditions,
     extract_declared_facts,
+    find_claimed_tags,
     merge_tags,
 )
 from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
@@ -222,4 +223,7 @@ def _build_subject(
         has_redaction_mark=REDACTION_MARK in failed_checks,
         changed_tool=intent.tool_hash if has_changed else None,
         is_unread=_is_unread(decision),
+        claimed_tags=find_claimed_tags(
+            action, intent.agent_id, intent.risk_tags, decision.reading.tags if decision.reading else ()
+        ),
     )

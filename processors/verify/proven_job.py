@@ -25,6 +25,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.tree.index import INDEXED_TOPICS
 from sluicegate.processors.tree.proof import Proof
+from sluicegate.processors.verify.local_time import list_possible_zones
 from sluicegate.processors.verify.proven_approval import (
     ApprovalChecker,
     Edit,
@@ -473,6 +474,9 @@ class JobChecker:
         if not self._keeps_constraints(decision, granted):
             self._fail(f"{name} with wider constraints than its decision or a reviewer set")
             return
+        if not self._keeps_time_windows(decision, granted):
+            self._fail(f"{name} for a start outside the hours for which it was judged")
+            return
         if not self._approvals.has_true_basis(decision, granted):
             self._fail(f"{name} with a false statement about its basis")
             return
@@ -490,6 +494,20 @@ class JobChecker:
             self._report.not_proven.append("that the job had not already run in an earlier attempt")
         if granted.pool == AGENT_POOL:
             self._report.not_proven.append("that the agent stayed within its grant: the agent runs this job itself")
+
+    def _keeps_time_windows(self, decision: ev.Decision, granted: ev.Granted) -> bool:
+        """Return whether the decision's facts of `between` hold for as long as a worker may start the job."""
+        control = self._records.find_control(decision.policy_digest)
+        windows = {} if control is None else control.policy.get_time_windows(decision.topic)
+        return all(
+            any(
+                hours.contains_in(zone, granted.at_ms) is fact.typed_value
+                and hours.find_change_ms(zone, granted.at_ms, granted.start_by_ms) is None
+                for zone in list_possible_zones(hours.zone, granted.at_ms)
+            )
+            for fact in decision.facts
+            if (hours := windows.get(fact.name)) is not None and fact.value is not None
+        )
 
     def _keeps_constraints(self, decision: ev.Decision, granted: ev.Granted) -> bool:
         """Return whether a grant's constraints are at least as tight as those of its decision and of every approval."""

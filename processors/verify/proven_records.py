@@ -21,6 +21,7 @@ from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.model_sign_off import build_sign_off_request
+from sluicegate.schemas.queue_renames import find_successors
 from sluicegate.schemas.snapshot_parts import Manifest, compute_digest, name_part, read_manifest
 from sluicegate.streams.contract.engine import Record, get_position
 from sluicegate.streams.contract.topics import is_allowed_on_topic, to_kafka_name
@@ -219,6 +220,11 @@ class ProvenRecords:
     def list_policies(self) -> list[CompiledPolicy]:
         """Return the policies that an operator has published."""
         return [control.policy for control in self._controls if control.state.active]
+
+    def is_renamed(self, old: str, new: str) -> bool:
+        """Return whether the proof's policies let the open requests of one queue go to another."""
+        layouts = [control.policy.queue_layout for control in self._controls if control.state.active]
+        return any(find_successors(before, after).get(old) == new for before in layouts for after in layouts)
 
     def list_desks(self, decision: ev.Decision | None = None) -> list[DeskTerms]:
         """Return the people and queues of each policy.

@@ -13,6 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.gate.requests import derive_request_id
 from sluicegate.processors.tree.proof import RECORDS_MAX
@@ -74,6 +76,8 @@ def _iter_origin_faults(records: ProvenRecords) -> Iterator[str]:
             yield f"request {draw.second_request_id} is not the second review of {draw.request_id}"
     for opened in records.list_all(ev.RequestOpened):
         sent = records.find_request(opened.request_id)
+        if sent is not None and sent.counts_working_hours:  # the desk has postponed its deadline
+            sent = replace(sent, expires_at_ms=max(sent.expires_at_ms, opened.expires_at_ms))
         if sent is not None and opened.kind != "second_review" and not _agree(opened, sent, *_OPENED_FIELDS):
             yield (
                 f"request {opened.request_id} is recorded with a different queue, reason or deadline than it was sent "

@@ -11,6 +11,7 @@ as checked. This module is pure.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from datetime import tzinfo
 from decimal import Decimal
 from typing import Any, Final, TypeVar, TypeVarTuple
 
@@ -172,6 +173,10 @@ class ReplayControl(Control):
     def is_within(self, name: str, hours: Hours, at_ms: int) -> bool | None:
         """As `Control.is_within`, but as recorded if the gate may have had other time zone data."""
         return self.hours.is_within(name, hours, at_ms)
+
+    def find_zone(self, name: str) -> tzinfo | None:
+        """As `Control.find_zone`, but with another offset if only that explains the journal."""
+        return self.hours.find_zone(name)
 
     def can_write(self, topic: str, size_bytes: int) -> bool:
         """Return whether Kafka let the gate write to the topic, according to the journal.

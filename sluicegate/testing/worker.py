@@ -108,7 +108,7 @@ class Worker:
         paused = control.find_pause(grant.agent_id, grant.topic, grant.judged_tags, grant.job_id)
         judgement = judge_grant(grant, now_ms, (), paused, tenant=TENANT, pool=grant.pool)
         if isinstance(judgement, Start):
-            judgement = self._handlers.apply_constraints(handler_index, judgement)
+            judgement = self._handlers.apply_constraints(handler_index, judgement, grant.amount_usd)
         if isinstance(judgement, Wait):
             return False
         self._taken.add(grant.grant_id)

@@ -128,10 +128,10 @@ class Handlers:
         """Return whether a handler may return more than a Kafka record holds."""
         return self._registered[index].has_large_outputs
 
-    def apply_constraints(self, index: int, start: Start) -> Start | Refuse:
+    def apply_constraints(self, index: int, start: Start, amount_usd: float | None = None) -> Start | Refuse:
         """Add the limits to enforce to ``start``, or return why the job must not start."""
         terms = plan_enforcement(
-            start.constraints, start.payload, self._registered[index].capability, self._credential_set_names
+            start.constraints, start.payload, self._registered[index].capability, self._credential_set_names, amount_usd
         )
         return terms if isinstance(terms, Refuse) else Start(start.payload, start.constraints, terms)
 

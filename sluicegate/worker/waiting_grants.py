@@ -65,4 +65,4 @@ def judge_waiting_grant(
     if handler_index is None:
         message = f"no handler in pool `{pool}` for topic `{grant.topic}`"
         return Refuse("no_handler", f"{message}; register one, or change the topic's pool")
-    return handlers.apply_constraints(handler_index, judgement)
+    return handlers.apply_constraints(handler_index, judgement, grant.amount_usd)

@@ -47,6 +47,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.model_sign_off import build_sign_off_request
+from sluicegate.schemas.queue_renames import chain_renames, rename_groups, rename_queues
 from sluicegate.schemas.records import Journal
 from sluicegate.streams.views.reviewers import ReviewerStats
 from sluicegate.text.safe_text import escape_text
@@ -158,6 +159,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     """The job's title after a reviewer's edit."""
     queues: list[str] = []
     """The queues it has been in; the last one is the current one."""
+    renamed: dict[str, str] = {}
+    """The current names of its queues that new policies have replaced."""
     expires_at_ms: int = 0
     escalates_at_ms: int | None = None
     escalations: int = 0
@@ -257,6 +260,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         match event:
             case ApprovalRequest():
                 self.request = self.request or event  # as at the desk, only the first one counts
+                self._rename_groups()
             case RequestOpened():
                 self.opened, self.title = event, event.title or self.title
                 self.is_with_model, self.awaits_model = event.model_until_ms is not None, event.model_id is not None
@@ -320,6 +324,11 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             expires_at_ms=self.second_review_draw.expires_at_ms or first.expires_at_ms,
         )
 
+    def _rename_groups(self) -> None:
+        if self.request is not None and self.renamed:
+            thresholds = rename_groups(self.request.thresholds, self.renamed)
+            self.request = msgspec.structs.replace(self.request, thresholds=thresholds)
+
     def _enter(self, queue: str) -> None:
         """Make this the current queue, by moving it to the end of `queues`."""
         self.queues = [*[earlier for earlier in self.queues if earlier != queue], queue]
@@ -353,6 +362,11 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self._add_history(event.at_ms, action, event.by, event.reason, to=event.finding)
 
     def _apply_escalated(self, event: RequestEscalated) -> None:
+        self.queues, self.renamed = (
+            rename_queues(self.queues, event.renamed),
+            chain_renames(self.renamed, event.renamed),
+        )
+        self._rename_groups()
         self._enter(event.queue)
         self.expires_at_ms, self.escalates_at_ms = event.expires_at_ms, event.escalates_at_ms
         self.escalations = event.number

@@ -567,7 +567,7 @@ cases:
             decision: require_approval
             effect: deny
     faults:
-      - 'a.yaml:4:5: error: unknown key `effect`; use one of `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, `route`, ...'
+      - 'a.yaml:4:5: error: unknown key `effect`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, ...'
   - name: a top-level key that no rules document has
     files:
       a.yaml: |
@@ -594,7 +594,7 @@ cases:
             decision: require_approval
             mode: observe
     faults:
-      - 'a.yaml:4:5: error: unknown key `mode`; use one of `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, `route`, ...'
+      - 'a.yaml:4:5: error: unknown key `mode`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, ...'
   - name: a decision that means nothing
     files:
       a.yaml: |

@@ -91,6 +91,7 @@ books:
         payload: *small
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-unsure]
+        constraints: { max_amount_usd: 100, max_runtime_sec: 60 }
       - name: the night batch states no confidence and passes both layers
         topic: job.support.refund
         agent: night-batch
@@ -139,6 +140,7 @@ books:
         payload: { message: { to: [x], legal_matter: false }, customer: { important: false } }
         decision: REQUIRE_APPROVAL
         rules: [escalation-policy/low-confidence-escalation, support-routine/reply-unsure]
+        constraints: { max_runtime_sec: 60 }
 
   - name: a financial transaction
     bundle: finance

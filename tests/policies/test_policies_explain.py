@@ -101,7 +101,7 @@ def test_the_effect_of_an_open_rule_is_shown() -> None:
     ("opened", "sure", "effect"),
     [
         ("deny", "require_approval", "counts, because it is stricter than the decision without it"),
-        ("require_approval", "require_approval", "adds its constraints"),
+        ("require_approval", "require_approval", "adds its constraints, and what it requires of an approval"),
         ("require_approval", "deny", "has no effect"),
         ("allow_with_constraints", "deny", "adds its constraints"),
         ("allow", "require_approval", "has no effect"),

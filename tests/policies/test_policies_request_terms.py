@@ -56,7 +56,7 @@ def terms(
     [
         ("job.read.a", {"facts": {"amount_usd": 99.0}}, "low", "approve"),
         ("job.read.a", {"facts": {"amount_usd": 100.0}}, "medium", "escalate"),
-        ("job.read.a", {"facts": {"amount_usd": None}}, "medium", "escalate"),
+        ("job.read.a", {"facts": {"amount_usd": None}}, "high", "deny"),
         ("job.read.a", {"facts": {"amount_usd": 1000.0}}, "high", "deny"),
         ("job.read.a", {"tags": ["write"]}, "medium", "escalate"),
         ("job.read.a", {"tags": ["secrets"]}, "high", "deny"),
@@ -101,14 +101,14 @@ def test_a_timeout_never_approves_tier_high_or_what_asked_for_a_person() -> None
     ("topic", "agent", "amount", "queue"),
     [
         ("job.pay", "reader", 5001.0, "board"),
-        ("job.pay", "reader", None, "finance"),
+        ("job.pay", "reader", None, "board"),
         ("job.pay", "reader", 5.0, "finance"),
         ("job.pay", "deployer", 5.0, "ops"),
         ("job.x", "reader", 0.0, "everybody"),
     ],
 )
 def test_a_request_goes_by_route_then_category_then_default(topic: str, agent: str, amount: Any, queue: str) -> None:
-    """The first matching route decides. An unknown fact matches no route."""
+    """The first matching route decides. A route whose fact is unknown is asked too."""
     assert terms(policy(), topic, agent, facts={"amount_usd": amount}).queue == queue
 
 
@@ -122,8 +122,8 @@ def test_each_rule_keeps_its_own_people() -> None:
     both = policy(", route: finance, approvals: 2", ", route: legal")
     assert terms(both).queue == "finance"
     assert terms(both).thresholds == [
-        Threshold(layer="a", rule="r", approve=2, deny=1, groups=["finance"]),
-        Threshold(layer="b", rule="r", approve=1, deny=1, groups=["legal"]),
+        Threshold(layer="a", rule="r", approve=2, deny=1, groups=["finance"], is_route=True),
+        Threshold(layer="b", rule="r", approve=1, deny=1, groups=["legal"], is_route=True),
     ]
 
 

@@ -104,9 +104,10 @@ def test_a_second_evaluator_agrees_on_a_hundred_thousand_pairs(seed: int) -> Non
     assert [name for name in EXPECTED if not shown[name]] == []
 
 
-def test_the_second_evaluator_is_short_and_takes_nothing_from_the_product() -> None:
-    """It has at most 150 lines and does not import `sluicegate`, so the two cannot share a bug through shared code."""
-    text = (ROOT / "tests/support/references/reference_evaluator.py").read_text()
+@pytest.mark.parametrize("part", ["evaluator", "matching"])
+def test_the_second_evaluator_is_short_and_takes_nothing_from_the_product(part: str) -> None:
+    """Each part has at most 150 lines and does not import `sluicegate`, so no bug is shared through code."""
+    text = (ROOT / f"tests/support/references/reference_{part}.py").read_text()
     assert len(text.splitlines()) <= 150
     assert "import sluicegate" not in text
     assert "from sluicegate" not in text

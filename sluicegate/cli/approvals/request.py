@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.cli import output
 from sluicegate.cli.output import Output, format_time_left
+from sluicegate.policies.people.thresholds import group_alternatives
 from sluicegate.schemas.ids import NOT_ENFORCED
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
@@ -170,13 +171,9 @@ def _list_fields(request: Request, next_queue: str | None) -> Iterator[tuple[str
         yield "expires", format_time(request.expires_at_ms)
         effect = f"it escalates to queue {next_queue}" if next_queue else _TIMEOUT_TEXTS[request.on_timeout]
         yield "tier", f"{request.tier}; if nobody decides in time, {effect}"
-    for rule in sorted({f"{threshold.layer}/{threshold.rule}" for threshold in request.thresholds}):
-        alternatives = [
-            _format_threshold(threshold)
-            for threshold in request.thresholds
-            if f"{threshold.layer}/{threshold.rule}" == rule
-        ]
-        yield "needs", f"{', or '.join(alternatives)} ({rule})"
+    for alternatives in group_alternatives(request.thresholds):
+        rule = f"{alternatives[0].layer}/{alternatives[0].rule}"
+        yield "needs", f"{', or '.join(map(_format_threshold, alternatives))} ({rule})"
     if request.claims:
         yield (
             "claimed by",

@@ -235,7 +235,7 @@ def _to_answer(event: Event) -> tuple[Cause, VerdictAnswer] | None:
             return event.cause, _accepted(event.request_id, event.view_id)
         case Handled():
             return event.cause, _accepted(event.request_id, event.handling_id, until_ms=event.until_ms)
-        case RequestEscalated():
+        case RequestEscalated() if event.by is not None:  # a verdict can move a request too, and has its own answer
             return event.cause, _accepted(event.request_id, "", until_ms=event.expires_at_ms)
         case PermitCommandAccepted():
             return event.cause, _accepted(event.permit_id, event.command_id)

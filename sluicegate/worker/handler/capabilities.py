@@ -108,15 +108,26 @@ def check_credential_sets(credentials: Mapping[str, Any] | None) -> frozenset[st
 
 
 def plan_enforcement(
-    constraints: Mapping[str, Any], payload: Any, handler: Capability, set_names: Collection[str] = ()
+    constraints: Mapping[str, Any],
+    payload: Any,
+    handler: Capability,
+    set_names: Collection[str] = (),
+    amount_usd: float | None = None,
 ) -> EnforcedLimits | Refuse:
-    """Return what to enforce for this job, or why the grant is refused. ``set_names`` names the credential sets."""
+    """Return what to enforce for this job, or why the grant is refused. ``set_names`` names the credential sets.
+
+    ``amount_usd`` is the grant's converted amount. A limit in dollars cannot be compared with cents or yen in the
+    payload.
+    """
     enabled_flags = {name for name, value in constraints.items() if value is True} - BY_WORKER
     credential_set = _choose_credential_set(enabled_flags, handler, set_names)
     if isinstance(credential_set, Refuse):
         return credential_set
     for name in sorted(constraints):
-        refusal = _check_constraint(name, constraints[name], payload, handler)
+        if name == "max_amount_usd" and name in handler.limits and amount_usd is not None:
+            refusal = _check_converted_amount(amount_usd, constraints[name])
+        else:
+            refusal = _check_constraint(name, constraints[name], payload, handler)
         if refusal is not None:
             return refusal
     amounts = handler.spends | set(handler.limits)
@@ -189,6 +200,17 @@ def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Ref
         expected = "whole number" if name == OUTPUT else "number"
         return _refuse_unenforceable(
             name, handler, f"{_format_value(value)} is not a {expected} of 0 or more; correct the policy"
+        )
+    return None
+
+
+def _check_converted_amount(amount_usd: float, value: Any) -> Refuse | None:
+    amount, limit = _parse_amount(amount_usd), _parse_amount(value)
+    if amount is None or limit is None:
+        return Refuse(EXCEEDED, "the amount cannot be converted to dollars, so `max_amount_usd` cannot be checked")
+    if amount > limit:
+        return Refuse(
+            EXCEEDED, f"the amount is {amount_usd:.10g} USD, more than `max_amount_usd` allows ({value:.10g})"
         )
     return None
 

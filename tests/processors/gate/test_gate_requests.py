@@ -103,11 +103,11 @@ def test_where_no_rule_says_a_deadline_the_setting_holds() -> None:
 
 
 def test_an_agent_cannot_force_an_approval_by_timeout() -> None:
-    """An agent chooses the deadline with its `ask`, so a timeout then never approves."""
+    """An agent chooses the deadline with its `ask`, so a timeout then neither approves nor brings in other people."""
     world = World(files(**LOW))
     world.submit("j1", "job.look")
     world.submit("j2", "job.look", ask=Ask(reason="quick", timeout_sec=1))
-    assert [world.request(job).on_timeout for job in ("j1", "j2")] == ["approve", "escalate"]
+    assert [world.request(job).on_timeout for job in ("j1", "j2")] == ["approve", "deny"]
 
 
 def test_an_agent_cannot_change_on_timeout(world: World) -> None:

@@ -12,8 +12,9 @@ from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 from typing import Any, Final
 
+from tests.support.references.reference_matching import HOLDS, OPEN, match_rule, may_match_nothing
+
 STRICTNESS: Final = ["ALLOW", "ALLOW_WITH_CONSTRAINTS", "REQUIRE_APPROVAL", "DENY"]
-HOLDS, FAILS, OPEN = "holds", "fails", "open"
 SMALLEST: Final = "max_runtime_sec max_amount_usd max_affected_rows max_affected_users max_output_bytes"
 BUILT_IN: Final = {
     **dict.fromkeys(SMALLEST.split(), "min"),
@@ -46,49 +47,6 @@ class Match:
     named: bool = True
 
 
-def fits_glob(pattern: str, text: str) -> bool:
-    """Whether the pattern describes the whole text, by keeping every place in it that may have been reached."""
-    places = {0}
-    for char in pattern:
-        if char == "*":
-            places = {index for index in range(len(text) + 1) if any(earlier <= index for earlier in places)}
-        else:
-            places = {index + 1 for index in places if text[index : index + 1] == char}
-    return len(text) in places
-
-
-def check_fact(value: Any, key: str, wanted: Any) -> str:
-    """How one question about a declared fact ends."""
-    if isinstance(wanted, bool):
-        return OPEN if not isinstance(value, bool) else HOLDS if value == wanted else FAILS
-    if isinstance(value, bool) or not isinstance(value, (int, float)):
-        return OPEN
-    if isinstance(value, float) and not math.isfinite(value):
-        return OPEN
-    return HOLDS if (value > wanted if key.endswith("_above") else value < wanted) else FAILS
-
-
-def match_rule(match: Mapping[str, Any], intent: Mapping[str, Any]) -> tuple[str, set[str]]:
-    """How a rule's match ends, and the absent facts that leave it open."""
-    tags, absent = set(intent["tags"]), set()
-    for key, wanted in match.items():
-        if key == "topics":
-            outcome = HOLDS if any(fits_glob(pattern, intent["topic"]) for pattern in wanted) else FAILS
-        elif key == "risk_tags":
-            outcome = HOLDS if tags & set(wanted) else FAILS
-        elif key == "risk_tags_all":
-            outcome = HOLDS if set(wanted) <= tags else FAILS
-        elif key == "risk_tags_only":
-            outcome = HOLDS if tags <= set(wanted) else FAILS
-        else:
-            name = key if isinstance(wanted, bool) else key.rpartition("_")[0]
-            outcome = check_fact(intent["facts"][name], key, wanted) if name in intent["facts"] else FAILS
-            absent |= {name} if outcome == OPEN else set()
-        if outcome == FAILS:
-            return FAILS, set()
-    return (OPEN if absent else HOLDS), absent
-
-
 def apply(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any) -> tuple[list[Match], bool, set[str]]:
     """What a layer says, whether it decides (or else abstains), and the absent facts that left a rule of it open."""
     sure, opened, missing = None, [], set()
@@ -111,14 +69,17 @@ def apply(layer: str, level: str, rules: Sequence[Any], intent: Any, usual: Any)
     return [*([sure] if sure else []), *adding, *counting, *silent], bool(sure or counting), missing
 
 
-def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
+def combine_once(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
     """The strictest decision of these layers, the default where all abstain, and the constraints of all of them."""
     usual = bundle.get("default_constraints", {})
     said = [apply(layer, level, rules, intent, usual) for layer, (level, rules) in layers.items()]
     voices = [voice for words, _, _ in said for voice in words]
+    default = bundle.get("default", "require_approval").upper()
+    fallback = Match("default", "default", default, usual if default == "ALLOW_WITH_CONSTRAINTS" else {})
     if not any(decides for _, decides, _ in said):
-        default = bundle.get("default", "require_approval").upper()
-        voices.append(Match("default", "default", default, usual if default == "ALLOW_WITH_CONSTRAINTS" else {}))
+        voices.append(fallback)
+    elif may_match_nothing([rule["match"] for _, rules in layers.values() for rule in rules], intent):
+        voices.append(replace(fallback, named=all(voice.decision != default for voice in voices)))
     decision = max((voice.decision for voice in voices), key=STRICTNESS.index)
     rules = frozenset((voice.layer, voice.id) for voice in voices if voice.named and voice.decision == decision)
     merges = BUILT_IN | {name: each["merge"] for name, each in bundle.get("constraint_types", {}).items()}
@@ -128,6 +89,19 @@ def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mappin
             parts.setdefault(name, []).append(frozenset(value) if isinstance(value, list) else value)
     constraints = {name: MERGES[merges[name]](values) for name, values in parts.items()}
     return Answer(decision, rules, constraints, frozenset(name for _, _, absent in said for name in absent))
+
+
+def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
+    """The stricter of the answers with the agent's confidence and without its doubt, with all constraints."""
+    stated = combine_once(bundle, layers, intent)
+    if match_rule({"confidence_below": intent["sure"]}, intent)[0] != HOLDS or not intent["sure"]:
+        return stated
+    sure = combine_once(bundle, layers, {**intent, "facts": {**intent["facts"], "confidence": intent["sure"]}})
+    stricter = max(stated, sure, key=lambda answer: STRICTNESS.index(answer.decision))
+    merges = BUILT_IN | {name: each["merge"] for name, each in bundle.get("constraint_types", {}).items()}
+    both = {} if stricter.decision == "DENY" else stated.constraints | sure.constraints
+    constraints = {name: MERGES[merges[name]]([one, stated.constraints.get(name, one)]) for name, one in both.items()}
+    return replace(stricter, constraints=constraints, missing=stated.missing | sure.missing)
 
 
 def judge(documents: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
@@ -143,6 +117,9 @@ def judge(documents: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
             layers["autonomy"] = (level, document["autonomy_levels"].get(level, unknown)["rules"])
             if document.get("mode") == "observe":
                 watched.add("autonomy")
+    lists = [one for document in by_stem.values() for one in (document, *document.get("autonomy_levels", {}).values())]
+    doubt = max([0, *(rule["match"].get("confidence_below", 0) for one in lists for rule in one.get("rules", ()))])
+    intent = {**intent, "sure": doubt and math.nextafter(doubt, 1)}
     everything = combine(bundle, layers, intent)
     if "observe" in {bundle.get("mode"), bundle.get("classes", {}).get(intent["agent_class"], {}).get("mode")}:
         return Answer("ALLOW", frozenset({("mode", "observe")}), {}, everything.missing, everything)

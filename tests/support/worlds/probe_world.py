@@ -82,6 +82,7 @@ class ProbeWorld(World):
         self.keys = keys or self.keys
         self.view = RequestsView()
         self._read_counts: dict[tuple[str, int], int] = defaultdict(int)
+        self._asleep: list[TimerRequest] = []
         self._due: list[tuple[int, str, TimerRequest]] = []
         super().__init__(files, **{"in_flight_max": 100_000} | settings)
         self.command("epoch", epoch=1, commitment=compute_commitment(derive_epoch_key(self.audit_master, 1)), scale="1")
@@ -99,7 +100,10 @@ class ProbeWorld(World):
             self.view.apply(event)
         for timer in self.read_new("timer.requests"):
             if isinstance(timer, TimerRequest) and timer.owner != "outputs":  # no worker takes the grants
-                heapq.heappush(self._due, (timer.fire_at_ms, self.new_id("timer"), timer))
+                self._asleep.append(timer)
+        for timer in [*self.select_active_timers(self._asleep)]:
+            self._asleep.remove(timer)
+            heapq.heappush(self._due, (timer.fire_at_ms, self.new_id("timer"), timer))
 
     def wait(self, sec: float) -> list[RequestState]:
         """Let time pass, and return the requests that have opened meanwhile."""

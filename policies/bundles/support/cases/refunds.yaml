@@ -153,7 +153,7 @@ cases:
       payload: { order: { id: o-15, age_days: 3 }, refund: { amount_usd: -45 }, customer: { id: c-15, refunds_this_quarter: 0 } }
     expect:
       decision: REQUIRE_APPROVAL
-      rules: [support-routine/refund-rest]
+      rules: [support-routine/refund-beyond-support, support-routine/refund-large, support-routine/refund-day-total, support-routine/refund-rest]
 
   - name: an order that has a refund already
     intent:
