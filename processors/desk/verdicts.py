@@ -41,6 +41,7 @@ from sluicegate.processors.desk.state import (
 from sluicegate.processors.desk.tickets import find_ticket_system
 from sluicegate.processors.desk.verdict_checks import check_verdict, find_missing_evidence
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
+from sluicegate.schemas.ids import BY_FAILSAFE
 
 CLAIM_SLOTS_MAX: Final = 20
 """How many people may hold one request at the same time."""
@@ -65,7 +66,12 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
         code, message = voter if isinstance(voter, tuple) else ("unknown_request", message)
         refuse(ctx, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
         return
-    if entry.probe is None:
+    loss = ctx.control.state.loss
+    if loss is not None and request.created_at_ms < loss.appended_at_ms and request.kind in ("intent", "lost_attempt"):
+        message = "the log has lost records, so this job may have run already; no verdict starts it or stops it"
+        refuse(ctx, "verdict", verdict.verdict_id, "expired", message, entry, f"person/{person}")
+        resolve(ctx, request, entry, "expired", BY_FAILSAFE, [], request.constraints)
+    elif entry.probe is None:
         _count_verdict(ctx, verdict, entry, request, person, duty, voter, dropped)
     else:
         signed = msgspec.structs.replace(verdict, approver_id=person)

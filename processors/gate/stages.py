@@ -34,6 +34,7 @@ from sluicegate.processors.gate.requests import (
 from sluicegate.processors.gate.state import (
     CANCELLATION_SCOPE,
     REQUEST_LIMIT_SCOPE,
+    REVOCATION_SCOPE,
     GateContext,
     JobEntry,
     PermitOffer,
@@ -55,6 +56,7 @@ from sluicegate.schemas.events import (
     Reading,
     Resolution,
 )
+from sluicegate.streams.control.scopes import Revocation
 
 EDITS_BYTES_MAX: Final = 16_384
 """Larger edits are not repeated in a decision. The model is then only told that its call was changed."""
@@ -74,6 +76,9 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     keep_title_and_tags(ctx, intent, job, reading)
     if (scope := find_paused_scope(ctx, intent, job)) is not None:
         hold_job(ctx, intent, job, scope, reading)
+    elif _find_revocation(ctx, intent, job) is not None:
+        # It may name a tag that derives from the payload. Holding the job records that reading, and `resume` closes it.
+        hold_job(ctx, intent, job, REVOCATION_SCOPE, reading)
     elif refuse_at_request_limit(ctx, intent, job, reading):
         return
     elif ctx.control.policy.get_cross_agent_facts(intent.topic):
@@ -269,12 +274,14 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
         return True
     if close_if_records_lost(ctx, intent, job):  # another gate may have listed it while it was held
         return True
-    tags = {*job.judged.tags, *judged_tags(ctx, intent)}
-    revocation = ctx.control.state.find_revocation(
-        job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id
-    )
+    revocation = _find_revocation(ctx, intent, job)
     if revocation is None:
         return False
     reason = f"revoked: {revocation.reason}" if revocation.reason else "revoked"
     close_job(ctx, intent, job, "withdrawn", reason, revocation.by)
     return True
+
+
+def _find_revocation(ctx: GateContext, intent: Intent, job: JobEntry) -> Revocation | None:
+    tags = {*job.judged.tags, *judged_tags(ctx, intent)}
+    return ctx.control.state.find_revocation(job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id)

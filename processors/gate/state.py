@@ -65,6 +65,8 @@ REQUEST_LIMIT_SCOPE: Final = "open_requests_max"
 """The scope of a job that is held because its agent has too many open requests."""
 CANCELLATION_SCOPE: Final = "cancellation"
 """The scope of a job that is held until the gate gets to its withdrawal."""
+REVOCATION_SCOPE: Final = "revocation"
+"""The scope of a job that was revoked before the gate had read it, and that is about to be closed."""
 WAKE_MS_MIN: Final = 1_000
 """The shortest time for which a paused job is held."""
 NO_CONSTRAINTS: Final = "{}"
@@ -486,7 +488,7 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
         reading=reading,
         correlation_id=intent.correlation_id,
     )
-    is_paused = scope not in (REQUEST_LIMIT_SCOPE, CANCELLATION_SCOPE)
+    is_paused = scope not in (REQUEST_LIMIT_SCOPE, CANCELLATION_SCOPE, REVOCATION_SCOPE)
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms, after_command=is_paused)
     save_job(ctx, intent.job_id, job)
 

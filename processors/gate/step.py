@@ -65,7 +65,6 @@ from sluicegate.processors.gate.state import (
     GateContext,
     GateState,
     JobEntry,
-    close_if_records_lost,
     close_job,
     create_job,
     decode_intent,
@@ -191,10 +190,11 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
     unreported.check_missing_reports(ctx, intent)
     job = create_job(ctx, intent, ctx.state.seq + 1)
     job.intent = ctx.record.value
-    loss = ctx.control.state.loss
-    if loss is not None and ctx.record.timestamp_ms < loss.appended_at_ms:
-        job.control_offset = loss.offset - 1  # the lost records may have judged and run it
-    if not close_if_records_lost(ctx, intent, job):
+    # A job arrives when its intent is written, however long that intent has waited for the gate since.
+    for command in (ctx.control.state.loss, *ctx.control.state.revocations):
+        if command is not None and ctx.record.timestamp_ms < command.appended_at_ms:
+            job.control_offset = min(job.control_offset, command.offset - 1)
+    if not close_if_revoked(ctx, intent, job):
         decide(ctx, content, job)
 
 

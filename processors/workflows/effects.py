@@ -49,6 +49,7 @@ CONTEXT_BYTES_MAX: Final = 100_000
 LAYER: Final = "workflow"
 """The layer of the rule in a run's own approval request."""
 ENGINE_VERSION: Final = "1"
+LOST_RECORDS_WARNING: Final = "the log has lost records, so this run may have gone further than it shows; check by hand"
 INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
 """How the reason begins when an action fails because its input cannot be made."""
 
@@ -78,12 +79,13 @@ def _set_timer(loaded: LoadedRun, machine: RunStateMachine, effect: StartTimer) 
 
 
 def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> None:
+    reasons = [effect.reason, LOST_RECORDS_WARNING if loaded.has_lost_records else ""]
     loaded.ctx.journal(
         RunEnded,
         run_id=loaded.ctx.key,
         workflow=loaded.start.workflow,
         outcome=effect.outcome,
-        reason=effect.reason or None,
+        reason="; ".join(filter(None, reasons)) or None,
         output=_get_run_output(loaded),
         took_ms=loaded.ctx.at_ms - loaded.start.at_ms,
     )
@@ -163,6 +165,9 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
         began_by=loaded.start.agent_id,
     )
+    if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
+        asked = intent.ask or Ask(reason=f"step `{act.step}`")
+        intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")
     ctx.send(INTENTS, agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
 
 

@@ -84,6 +84,12 @@ class LoadedRun:
             raise ValueLostError(f"the result of `{name}` was not released")
         return open_json(self.ctx, result.output)
 
+    @property
+    def has_lost_records(self) -> bool:
+        """Whether the run was open when the log lost records. It may then have gone further than its state says."""
+        loss = self.ctx.control.state.loss
+        return loss is not None and self.start.at_ms < loss.appended_at_ms
+
     def save(self) -> None:
         """Write the state of the run."""
         self.ctx.put(RUN_ENTRY, self.run)

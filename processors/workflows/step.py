@@ -319,6 +319,8 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
     """Handle a job that ended without a result. It may be retried if it never ran or certainly failed."""
     if event.outcome == "succeeded":
         return False
+    if event.outcome == "unknown":
+        machine.lost(name, attempt)
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
     can_retry = event.outcome in ("failed", "lapsed") and _is_repeat_safe(loaded, name)
     reason = event.reason or f"the job ended as `{event.outcome}`"

@@ -60,6 +60,7 @@ from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
 from sluicegate.schemas.session import Session
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
+from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE
 
 FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "on_behalf_of", "user_can_confirm")
 MODEL_EXTRA_SEC: Final = 10.0
@@ -99,6 +100,8 @@ class RequestContext:
         """Build the response that describes a job to the caller with ``claim``. The rest is as `build_job_status`."""
         outcome = await self.jobs.join_parts(job, await self.jobs.get_outcome(job))
         status = build_job_status(job, outcome, permission, has_parts=has_parts)
+        if job.state in ("waiting", "paused") and self.jobs.may_have_run_unrecorded(job.job_id):
+            status.message = f"{LOST_RECORDS_MESSAGE.capitalize()}."
         status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
         if permission is not None or job.state == "output_held" or (status.done and status.has_run is not False):
             edits = await self.jobs.decrypt_edits(job)

@@ -28,6 +28,7 @@ REVOCATIONS_RETENTION_MS: Final = 91 * DAY_MS
 
 This is a day longer than a permit can last. Widening the scope any sooner would end permits that are still valid.
 """
+LOST_RECORDS_MESSAGE: Final = "this job may have run, but its records were lost; ask an operator about it"
 REVOCATIONS_MAX: Final = 1_000
 """Maximum number of revocations that are kept unchanged; see `compact_revocations` for the others."""
 BREAK_GLASS_MAX: Final = 100

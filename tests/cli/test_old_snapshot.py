@@ -78,6 +78,7 @@ def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path, g
         assert [name for name in ("before", "pay", "forgotten") if f"bot/{name} " in said] == ["pay", "forgotten"]
         assert "sluicegate control resume everything" in said
         assert "shortened" in run(tmp_path, "verify", "--no-clickhouse", code=1)
+        assert "may have run" in run(tmp_path, "job", "status", "forgotten", "--as", "bot", code=4)
         after = agent.submit("job.bank.read", {}, job_id="after")
         run(tmp_path, "control", "resume", "everything")
         approve(tmp_path)

@@ -85,7 +85,7 @@ from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
 from sluicegate.streams.contract.partitioner import choose_partition
 from sluicegate.streams.contract.topics import INTENTS, PARTS, to_kafka_name
-from sluicegate.streams.control.scopes import format_job_scope
+from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE, format_job_scope
 from sluicegate.streams.kafka.client import build_signed_headers, fetch_records
 from sluicegate.streams.keys.folder import load_agent_signer
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring
@@ -289,10 +289,18 @@ class AgentJobs:
             job = await self.read_in_turn(job_id)
         if job.job_hash:
             return job
-        loss = (await self._backend.get_control()).loss
-        if loss is not None and loss.lists(format_job_scope(self.agent_id, job_id), wall_clock.now_ms()):
-            raise Declined("unknown_job", "this job may have run, but its records were lost; ask an operator about it")
-        raise Declined("unknown_job", "you have no job of this id; a job is forgotten after the idempotency window")
+        if self.may_have_run_unrecorded(job_id):
+            raise Declined("unknown_job", LOST_RECORDS_MESSAGE)
+        raise Declined(
+            "unknown_job",
+            "the gate has judged no job of this id within the idempotency window; if submitting it gave status 503, "
+            "it may still run, so submit it again with the same id, or cancel it",
+        )
+
+    def may_have_run_unrecorded(self, job_id: str) -> bool:
+        """Return whether a job is listed among those that may have run in records that the log has lost."""
+        loss = self._backend.latest_loss
+        return loss is not None and loss.lists(format_job_scope(self.agent_id, job_id), wall_clock.now_ms())
 
     async def get_payload_bytes_max(self) -> int:
         """Return the largest allowed size of a payload's JSON, in bytes."""

@@ -34,6 +34,7 @@ from sluicegate.schemas.events import NotWithdrawn, Refused, Repeated
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.reader import ControlReader
+from sluicegate.streams.control.scopes import Loss
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.kafka.client import Publisher
 from sluicegate.streams.keys.folder import load_pool_signer
@@ -135,6 +136,11 @@ class Backend:
         if state.first_token_at_ms or state.active is None:
             return state.first_token_at_ms
         return wall_clock.now_ms() if load_policy(state.active).token_issuer else 0
+
+    @property
+    def latest_loss(self) -> Loss | None:
+        """The last loss of records that this instance has read about."""
+        return self._control.latest.loss
 
     @property
     def latest_documents(self) -> str:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Final, NoReturn
 
@@ -22,7 +23,7 @@ from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import RUN_PREFIX, control_run, parse_run_id, read_run_events, show_run
 from sluicegate.cli.options import AsAgent, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.process.deadline import Deadline
 from sluicegate.text.safe_text import escape_line
 
@@ -200,6 +201,8 @@ def status(
             pending = client.resume(handle)
         with out.show_status("waiting for the result"):
             pending.result(wait)
+        if pending.state in ("submitted", "waiting", "paused"):
+            _warn_if_records_lost(out, settings, handle)
         if pending.state == "submitted":
             _report_unknown_job(out, pending.handle)
         decision = pending.decision(0.0)
@@ -221,6 +224,18 @@ def _resolve_handle(settings: Settings, text: str, agent: str) -> Handle:
         return Handle.parse(text)
     except BadInput:
         return Handle.of_job(resolve_actor(settings, "agent", agent), text)
+
+
+def _warn_if_records_lost(out: Output, settings: Settings, handle: Handle) -> None:
+    from sluicegate.clients.operator import read_control_state
+    from sluicegate.streams.contract.wall_clock import now_ms
+    from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE, format_job_scope
+
+    # An agent's own host may lack what is needed to check commands. The job's state is still worth showing.
+    with suppress(SluicegateError):
+        loss = read_control_state(settings, f"agent.{handle.agent_id}").loss
+        if loss is not None and loss.lists(format_job_scope(handle.agent_id, handle.job_id), now_ms()):
+            out.say(f"warning: {LOST_RECORDS_MESSAGE}")
 
 
 def _report_unknown_job(out: Output, handle: Handle) -> NoReturn:

@@ -8,7 +8,7 @@ from sluicegate.cli.audit.verify import _print_report
 from sluicegate.cli.output import Output
 from sluicegate.clients.jobs.outcomes import Handle, JobFold, Outcome
 from sluicegate.processors.verify.report import TreeReport, VerifyReport
-from sluicegate.schemas.events import Closed
+from sluicegate.schemas.events import Closed, Refused
 from sluicegate.streams.contract.step_settings import StepSettings
 from tests.support.policies.control import files
 from tests.support.worlds.tree_world import SignedLog
@@ -39,6 +39,7 @@ def test_every_open_job_ends_as_unknown_and_new_jobs_wait_for_the_resume() -> No
     earlier = ("granted", "approved", "denied", "held", "unread")
     outcomes = {closed.job_id: closed.outcome for closed in world.events("job.decisions", Closed)}
     assert outcomes == dict.fromkeys(earlier, "unknown")
+    assert ["may have run" in one.message for one in world.events("approval.events", Refused)] == [True, True]
     assert [len(world.grants(job_id)) for job_id in (*earlier, "new")] == [1, 0, 0, 0, 0, 1]
     report, signed = world.verify(), SignedLog(world)
     assert (report.faults, report.lost_at_ms > 0) == ([], True)

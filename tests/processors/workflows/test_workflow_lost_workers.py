@@ -78,3 +78,26 @@ def test_a_run_does_not_claim_that_a_lost_compensation_had_no_effect() -> None:
     lose_worker(flow, UNDO)
     flow.decide(UNDO, "deny", reason="no")
     assert_ended(flow, "failed", "cancelled by", "check by hand whether `book` is undone")
+
+
+def test_a_run_with_lost_records_undoes_nothing_without_a_person() -> None:
+    """The run may have completed in the lost records, and its booking must then stay."""
+    flow = begin_booking()
+    flow.start(grant := flow.grants(BOOK)[0])
+    flow.finish(grant, b"{}")
+    flow.advance(1)
+    flow.command("records_lost", "everything")
+    flow.command("resume", "everything")
+    flow.send_run_command("r1", "cancel")
+    assert (flow.grants(UNDO), "lost records" in flow.request(UNDO).reason) == ([], True)
+    flow.decide(UNDO, "deny", reason="the trip has taken place")
+    assert_ended(flow, "failed", "may have gone further")
+
+
+def test_a_step_in_lost_records_has_an_unknown_effect() -> None:
+    """The run must not say that there is nothing to undo."""
+    flow = begin_booking()
+    flow.command("records_lost", "everything")
+    flow.command("resume", "everything")
+    flow.lapse(flow.grants(BOOK)[0])
+    assert_ended(flow, "failed", WARNING)
