@@ -93,10 +93,16 @@ def on_timer(ctx: DeskContext, timer_id: str) -> None:
                 update_request(ctx, entry, request)
 
 
+def may_have_run(ctx: DeskContext, request: ApprovalRequest) -> bool:
+    """Return whether a request holds a job that may have run in records which the log has lost."""
+    loss = ctx.control.state.loss
+    is_older = loss is not None and request.created_at_ms < loss.appended_at_ms
+    return is_older and request.kind in ("intent", "lost_attempt")
+
+
 def update_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Apply to an open request what has changed since it was sent, and pass it on if it lacks people."""
-    loss = ctx.control.state.loss
-    if loss is not None and request.created_at_ms < loss.appended_at_ms and request.kind in ("intent", "lost_attempt"):
+    if may_have_run(ctx, request):
         resolve(ctx, request, entry, "expired", BY_FAILSAFE, [], request.constraints)
         return
     follow_renames(ctx, entry, request)

@@ -24,7 +24,7 @@ from sluicegate.policies.people.thresholds import CountedVerdict
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.processors.desk import scores
 from sluicegate.processors.desk import second_review as desk_second
-from sluicegate.processors.desk.changes import follow_renames
+from sluicegate.processors.desk.changes import follow_renames, may_have_run
 from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
 from sluicegate.processors.desk.resolve import authenticate_person, move_to_next_approvers, note, refuse, resolve
 from sluicegate.processors.desk.state import (
@@ -42,6 +42,7 @@ from sluicegate.processors.desk.state import (
 from sluicegate.processors.desk.tickets import find_ticket_system
 from sluicegate.processors.desk.verdict_checks import check_verdict, find_missing_evidence
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
+from sluicegate.schemas.ids import BY_FAILSAFE
 
 CLAIM_SLOTS_MAX: Final = 20
 """How many people may hold one request at the same time."""
@@ -68,7 +69,11 @@ def on_verdict(ctx: DeskContext, verdict: Verdict) -> None:
         code, message = voter if isinstance(voter, tuple) else ("unknown_request", message)
         refuse(ctx, "verdict", verdict.verdict_id, code, message, entry, f"person/{person}")
         return
-    if entry.probe is None:
+    if may_have_run(ctx, request):
+        message = "the log has lost records, so this job may have run already; no verdict starts it or stops it"
+        refuse(ctx, "verdict", verdict.verdict_id, "expired", message, entry, f"person/{person}")
+        resolve(ctx, request, entry, "expired", BY_FAILSAFE, [], request.constraints)
+    elif entry.probe is None:
         _count_verdict(ctx, verdict, entry, request, person, duty, voter, dropped)
     else:
         signed = msgspec.structs.replace(verdict, approver_id=person)
