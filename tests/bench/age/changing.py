@@ -80,6 +80,17 @@ def check_denial_and_cancellation(subject: Subject) -> None:
     expect("the outcome", subject.ask("job cancel", "new-cancelled", "--as", AGENT)["answer"]["outcome"], "withdrawn")
 
 
+@CHANGING.add("changing", "approvals correct")
+def check_correction(subject: Subject) -> None:
+    """The desk still knows the latest finding of the generated log, unless that is more than 30 days old."""
+    latest = "SELECT request_id, at_ms FROM findings ORDER BY at_ms DESC LIMIT 1"
+    (row,) = subject.ask("audit query", latest, "--raw")["rows"]
+    is_recent = now_ms() - int(row["at_ms"]) < 30 * DAY_MS
+    details = ("--class", "other", "--severity", "low", "--reason", "a complaint", "--as", policy.SAMPLE_REVIEWER)
+    answer = subject.ask("approvals correct", row["request_id"], "harmful", *details, code=0 if is_recent else 1)
+    expect("the correction", answer["status"], "accepted" if is_recent else "refused")
+
+
 @CHANGING.add("changing", "approvals approve", "permits revoke")
 def check_approval_with_permit(subject: Subject) -> None:
     request_id = _open_request(subject, "new-mail", "job.mail.send", {"to": "somebody"})
