@@ -37,7 +37,14 @@ from sluicegate.schemas.constraints import find_unenforced
 from sluicegate.schemas.errors import BadPayload, SluicegateError
 
 CALLS_PATH: Final = "/v1/calls"
-CALL_TERMS: Final = ("on_behalf_of", "risk_tags", "confidence", "question", "user_can_confirm", "tool_definition")
+CALL_TERMS: Final[tuple[str, ...]] = (
+    "on_behalf_of",
+    "risk_tags",
+    "confidence",
+    "question",
+    "user_can_confirm",
+    "tool_definition",
+)
 """The fields of a submission that must be equal for identical calls to join."""
 POLL_SEC_MAX: Final = 50.0
 TYPES_CHARS_MAX: Final = 60_000
@@ -155,7 +162,7 @@ def find_and_obtain_permission(
 ) -> Lifecycle:
     """Ask the agent API for the job of a call, and go on as `obtain_permission` does."""
     session = add_conversation(submission).get("session") or {}
-    params = {
+    params: dict[str, Any] = {
         **{name: submission[name] for name in CALL_TERMS if name in submission},
         "topic": submission["topic"],
         "payload": encode_arguments(submission["payload"])[0],

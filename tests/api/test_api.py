@@ -305,6 +305,21 @@ def test_an_agent_has_several_tokens(api_tenant: ApiTenant, capsys: pytest.Captu
     assert second.get("/v1/tools").is_success
 
 
+@pytest.mark.usefixtures("as_operator")
+def test_a_token_for_a_user_has_its_own_jobs(api_tenant: ApiTenant, capsys: pytest.CaptureFixture[str]) -> None:
+    """The real gate accepts the agent API's word for the user. Revoking that user's tokens leaves the others valid."""
+    assert run(["agents", "token", "bot", "--user", "ann", "--json"]) == 0
+    ann = api_tenant.client(json.loads(capsys.readouterr().out)["token"])
+    until(lambda: ann.get("/v1/tools").is_success)
+    assert submit(ann, "of-ann", "job.refund.pay", wait_sec=0, on_behalf_of="bob")["state"] == "waiting"
+    assert api_tenant.request("of-ann").on_behalf_of == "ann"
+    assert api_tenant.http.delete("/v1/jobs/of-ann").json()["code"] == "unknown_job"
+    assert ann.delete("/v1/jobs/of-ann").json()["state"] == "withdrawn"
+    assert run(["agents", "token", "bot", "--user", "ann", "--revoke"]) == 0
+    until(lambda: ann.get("/v1/tools").status_code == 401)
+    assert api_tenant.http.get("/v1/tools").is_success
+
+
 def test_a_token_from_before_the_first_start_works_after_it(
     api_tenant: ApiTenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -183,5 +183,8 @@ def test_finished_work_is_evicted_from_the_state(world: World) -> None:
         world.advance(31 * 24 * 3600)
     for engine, bound in zip(world.engines, (20, 12, 12, 0), strict=True):
         entries = [name for names in engine._group.state.values() for name in names]
-        assert len(entries) <= bound, entries
+        # All the denied jobs are one call, which has a history and a denial, each with a place in a queue.
+        of_call = [name for name in entries if name.startswith(("call/", "denial/", "retired/calls/"))]
+        assert len(of_call) <= 4, of_call
+        assert len(entries) - len(of_call) <= bound, entries
     assert world.verify().clean

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
@@ -223,7 +224,8 @@ def test_only_an_operator_or_its_own_agent_steers_a_run(flow: WorkflowWorld) -> 
 def test_a_bad_trigger_is_refused_by_name(flow: WorkflowWorld, change: dict[str, str], code: str) -> None:
     """Nothing begins, and the refusal says why."""
     key, fields = agent_key("deployer"), {"run_id": "r1", "trigger": REFUND, "agent_id": "deployer", "tenant": TENANT}
-    event: Event = Trigger(payload=flow.keys.seal(b"{}", bytes(16), ""), **{**fields, **change})
+    changed: dict[str, Any] = fields | change
+    event: Event = Trigger(payload=flow.keys.seal(b"{}", bytes(16), ""), **changed)
     flow.signed(key, "workflow.triggers", change.get("run_id", "r1"), event)
     flow.run()
     assert flow.last("workflow.runs", Refused).code == code
