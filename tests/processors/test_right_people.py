@@ -19,6 +19,7 @@ from tests.support.worlds.finance_world import (
     OFFICE,
     PAY,
     TEAMS,
+    THURSDAY,
     FinanceWorld,
     Json,
     ask,
@@ -51,7 +52,7 @@ TWO_ROLES = staff(TEAMS | {"clerks": ["carl", "mona"]})
 )
 def test_doubt_adds_the_clerks_and_keeps_the_treasury(documents: Json, claims: Json) -> None:
     """Each of these policies let a clerk approve the treasury's payment."""
-    world = FinanceWorld(**{"a": [ask("all")]} | documents)
+    world = FinanceWorld(THURSDAY, **{"a": [ask("all")]} | documents)
     job = world.pay(60_000, **claims)
     assert (world.request(job).tier, world.approve(job, "carl", "cleo", "tess")) == ("high", [0, 0, 1])
     world.check_evidence()

@@ -187,7 +187,7 @@ class Entry:
             conversation=request.correlation_id,
             conversation_permit=request.conversation_permit,
             conversation_scopes=build_scopes(request.offered_scopes, "conversation", None),
-            latest_ms=max(deadline_ms, (state.opened_event or request).expires_at_ms + request.extension_sec * 1000),
+            latest_ms=max(deadline_ms, (state.opened or request).expires_at_ms + request.extension_sec * 1000),
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,
             queues=tuple(state.queues),

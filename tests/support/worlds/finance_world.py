@@ -42,7 +42,7 @@ def contract(*routes: tuple[Json, str], default: str = "clerks") -> Json:
 def to_files(documents: Json) -> dict[str, str]:
     """Complete a policy. A list is a layer of rules."""
     action = {"topics": [PAY], "risk_tags": ["money"], "facts": {"amount_usd": AMOUNT}}
-    whole = {"actions": {"actions": [action], "exchange_rates": {"EUR": 2}}, "reviewers": staff()} | documents
+    whole: Json = {"actions": {"actions": [action], "exchange_rates": {"EUR": 2}}, "reviewers": staff()} | documents
     return {f"{name}.yaml": json.dumps({"rules": one} if isinstance(one, list) else one) for name, one in whole.items()}
 
 
