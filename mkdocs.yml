@@ -29,6 +29,7 @@ nav:
       - Write a worker: docs/guides/workers.md
       - Review requests: docs/guides/reviewing.md
       - Send each request to the right people: docs/guides/approvers.md
+      - Hand work to another agent or a workflow: docs/guides/handing-on.md
       - Use the web UI: docs/guides/web-ui.md
       - Build a reviewer service: docs/guides/reviewer-service.md
       - Measure your reviewers: docs/guides/probes.md

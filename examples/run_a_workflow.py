@@ -6,7 +6,11 @@
 from sluicegate.testing import Gate
 
 POLICIES = {
-    "rules.yaml": 'rules: [{ id: orders, match: { topics: ["job.orders.*"] }, decision: allow }]',
+    "rules.yaml": """
+rules:
+  # Only the workflow is allowed this. Otherwise an agent could submit the refund itself, and skip the approval.
+  - { id: orders, match: { topics: ["job.orders.*"], agent: { one_of: [workflow/refund] } }, decision: allow }
+""",
     "refund.yaml": """
 name: refund
 trigger: refund.wanted

@@ -25,6 +25,7 @@ from sluicegate.schemas.records import (
     ConversationPermit,
     CorrelationId,
     DeskName,
+    EarlierAgents,
     Edited,
     ErrorClass,
     Event,
@@ -57,11 +58,13 @@ from sluicegate.schemas.records import (
     RuleRef,
     RunId,
     Sealed,
+    SeparateStep,
     Severity,
     SubmissionSeq,
     Tenant,
     Threshold,
     TimeoutAction,
+    Unlocks,
     UserSource,
     VerdictId,
     VerdictKind,
@@ -135,6 +138,9 @@ class ApprovalRequest(Event, kw_only=True):
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
     claimed_people: Annotated[list[str], "those who may not decide it only because of what its agent claims"] = []
+    earlier_agents: EarlierAgents = []
+    unlocks: Unlocks = []
+    separate_step: SeparateStep | None = None
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None
     redaction_details: Annotated[list[RedactionDetail], "what a release with redaction would remove"] = []
     output_hash: OutputHash | None = None

@@ -243,7 +243,7 @@ class RequestTitled(Journal, kw_only=True):
 
 
 class Compared(ReadingEvent, kw_only=True):
-    """The gate asks the desk about the jobs of other agents, because a rule needs that; the job waits."""
+    """The job waits while the gate asks about other agents, because a rule needs that or they have handed it on."""
 
     shares: Shares = []
 

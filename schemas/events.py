@@ -3,6 +3,7 @@
 from typing import Final
 
 from sluicegate.schemas.approval_events import *
+from sluicegate.schemas.chain_events import *
 from sluicegate.schemas.control_events import *
 from sluicegate.schemas.desk_events import *
 from sluicegate.schemas.job_events import *

@@ -16,6 +16,7 @@ from sluicegate.schemas.records import (
     WORDING,
     AgentId,
     AgentVersion,
+    Ancestor,
     ApiReview,
     Ask,
     Asked,
@@ -28,6 +29,8 @@ from sluicegate.schemas.records import (
     ControlOffset,
     CorrelationId,
     DecisionKind,
+    EarlierAgentIds,
+    EarlierAgents,
     EndKind,
     Event,
     Fact,
@@ -83,7 +86,6 @@ from sluicegate.schemas.records import (
 LATE_REPORT_MS_MAX = 70 * 3_600_000
 """How long after its deadline an agent's report is accepted: a weekend, but less than the agent API's job retention."""
 
-BeganBy = Annotated[str, "for a job of a workflow: the agent that began the run; its owner may not approve"]
 Classes = Annotated[list[str], "kinds of sensitive data found in the output, sorted; never a value"]
 Code = Annotated[str, "why, a machine-readable code"]
 Detail = Annotated[str, WORDING, "more, for people; never payload or output"]
@@ -118,7 +120,9 @@ class Intent(Event, kw_only=True):
     correlation_id: CorrelationId | None = None
     tenant: Tenant
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"
-    began_by: BeganBy | None = None
+    ancestors: Annotated[
+        list[Ancestor], "only from a workflow: who has handed the job on, the run's starter first"
+    ] = []
     api_fault_at_ms: Annotated[
         int, "when the agent API started or last failed this agent, ms since the epoch; else 0"
     ] = 0
@@ -217,6 +221,7 @@ class Decision(ReadingEvent, kw_only=True):
     plan_hash: PlanHash | None = None
     parents: Parents = []
     level: Level | None = None
+    earlier_agents: EarlierAgents = []
     observed: Observed | None = None
     features: Annotated[list[int], "bins of the anomaly score's features; empty where no rule uses the score"] = []
     break_glass: Annotated[str | None, "id of the emergency access command that replaced the approval"] = None
@@ -251,7 +256,7 @@ class Granted(SubmissionEvent, kw_only=True):
     plan_hash: PlanHash | None = None
     correlation_id: CorrelationId | None = None
     submitted_hash: SubmittedHash | None = None
-    began_by: BeganBy | None = None
+    earlier_agents: EarlierAgents = []
     judged_tags: JudgedTags = []
     title: JobTitle | None = None
     runner_id: Annotated[
@@ -430,6 +435,7 @@ class Grant(Event, kw_only=True):
     amount_usd: Annotated[float | None, "the amount if the policy converts it from a currency; -1 if that failed"] = (
         None
     )
+    earlier_agent_ids: EarlierAgentIds = []
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
     basis: GrantBasis = []
 
@@ -539,6 +545,7 @@ class AttemptRunning(SubmissionEvent, kw_only=True):
     grant_id: GrantId
     attempt: Attempt
     worker_id: WorkerId
+    earlier_agent_ids: EarlierAgentIds = []
 
 
 class AttemptStarted(AttemptRunning, kw_only=True):

@@ -134,6 +134,7 @@ Edited = Annotated[list[str], "payload paths to which the reviewer gave other va
 ErrorClass = Annotated[str, "kind of error, for a sample that is wrong or harmful"]
 GrantedSeq = Annotated[int, "seq of the gate's `Granted` event"]
 GrantId = Annotated[str, "id of the grant"]
+IsVerified = Annotated[bool, "whether a workflow run shows this; otherwise an agent has only named it as a parent"]
 JobHash = Annotated[str, "SHA-256 in hex over payload, topic, agent, tags and salt of the job"]
 JobId = Annotated[str, "id of the job, chosen by its submitter; used once within the idempotency window"]
 JobTopic = Annotated[str, "topic of the job, such as job.deploy.prod"]
@@ -147,7 +148,7 @@ UserSource = Annotated[
 ]
 TermsHash = Annotated[str, "from the agent API: keyed hash of what else must be equal for an identical call to join"]
 OutputHash = Annotated[str, "SHA-256 in hex of the salt and the raw output"]
-Parents = Annotated[list[str], "ids of the jobs that this one follows from"]
+Parents = Annotated[list[str], "the jobs that this one follows from, each as `job:AGENT/ID` or as a bare id"]
 PlanHash = Annotated[str, "hash of the approved plan that the workflow run must match"]
 PolicyDigest = Annotated[str, "SHA-256 in hex of the policy snapshot"]
 PolicySnapshot = Annotated[str, "name of the policy snapshot"]
@@ -219,13 +220,26 @@ JobTitle = Annotated[Sealed, "what the job does, in one line for people, encrypt
 Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"]
 
 
-class Ask(msgspec.Struct, kw_only=True):
-    """An approval that the submitter itself asks for."""
+class Ancestor(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
+    """An agent that has handed work on, with the user and the conversation for which it did so."""
 
-    reason: Annotated[str, WORDING, "why a person should look, in a workflow's words; an agent's are in its context"]
-    timeout_sec: Annotated[int | None, "how long the request may stay open, in seconds"] = None
-    on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; never an approval"] = None
-    approvals: Annotated[int, "how many people must approve"] = 1
+    agent_id: AgentId
+    is_verified: IsVerified = False
+    on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
+    correlation_id: CorrelationId | None = None
+
+
+class EarlierAgent(msgspec.Struct, kw_only=True, frozen=True):
+    """Another agent by which a job is bound, because the job was handed on."""
+
+    agent_id: AgentId
+    is_verified: IsVerified = False
+    level: Level | None = None
+
+
+EarlierAgents = Annotated[list[EarlierAgent], "the other agents from which the work was handed on"]
+EarlierAgentIds = Annotated[list[str], "the agents that have handed the job on; commands for them apply to it too"]
 
 
 class RuleRef(msgspec.Struct, kw_only=True):
@@ -315,6 +329,31 @@ class Threshold(msgspec.Struct, kw_only=True):
         bool, "whether its one group is a queue to which the rule was routed; each such queue of a rule must approve"
     ] = False
     allows_same_person: Annotated[bool, "whether its approvers may also count for other groups"] = False
+
+
+class UnlockedAction(msgspec.Struct, kw_only=True):
+    """Who must give a workflow's approval, because it unlocks this later action."""
+
+    step: Annotated[str, "name of the action's step"]
+    queue: Queue
+    tier: RiskTier
+    thresholds: Annotated[list[Threshold], "who must approve; empty for one person of the queue"] = []
+
+
+Unlocks = Annotated[list[UnlockedAction], "for a workflow's approval: the later actions that it unlocks"]
+SeparateStep = Annotated[str, "the approval step, if nobody who approves another step of its run may approve it"]
+
+
+class Ask(msgspec.Struct, kw_only=True):
+    """An approval that the submitter itself asks for."""
+
+    reason: Annotated[str, WORDING, "why a person should look, in a workflow's words; an agent's are in its context"]
+    timeout_sec: Annotated[int | None, "how long the request may stay open, in seconds"] = None
+    on_timeout: Annotated[TimeoutAction | None, "what happens if nobody decides in time; never an approval"] = None
+    approvals: Annotated[int, "how many people must approve"] = 1
+    route: Annotated[str | None, "for a workflow's approval: the queue that its step names"] = None
+    unlocks: Unlocks = []
+    separate_step: SeparateStep | None = None
 
 
 class Permit(msgspec.Struct, kw_only=True):

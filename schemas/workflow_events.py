@@ -12,6 +12,7 @@ from sluicegate.schemas.records import (
     JobId,
     Journal,
     OnBehalfOf,
+    Parents,
     PolicyDigest,
     PolicySnapshot,
     Reason,
@@ -40,6 +41,7 @@ class Trigger(Event, kw_only=True):
     on_behalf_of: OnBehalfOf | None = None
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
+    parents: Parents = []
 
 
 class RunCommand(Event, kw_only=True):

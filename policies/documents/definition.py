@@ -83,6 +83,9 @@ class Step(msgspec.Struct, frozen=True, kw_only=True):
     retry: Retry = Retry()
     reason: str = ""
     approvals: int = 1
+    route: str | None = None
+    allows_same_person: bool = False
+    allows_direct: bool = False
     branches: tuple[Branch, ...] = ()
     steps: tuple[str, ...] = ()
     wait_for: int = 0

@@ -95,6 +95,12 @@ class WorkflowStep(StrictModel):
     """For an approval or a condition: the explanation that reviewers see when they are asked."""
     approvals: Annotated[int, Field(ge=1, le=APPROVALS_MAX)] | None = None
     """For an approval: how many different people must approve; by default one."""
+    route: Name | None = None
+    """For an approval: the queue that is asked; by default the people of the actions that the approval unlocks."""
+    allow_same_person: bool = False
+    """For an approval: whether its approvers may also approve other steps of the same run."""
+    allow_direct: bool = False
+    """For an action: the rules let agents submit this job themselves on purpose, so `policy check` does not warn."""
     branches: Annotated[dict[Name, BranchEntry], Field(max_length=BRANCHES_MAX)] = {}
     """For a condition: the branches by name."""
     steps: list[StepName] = []

@@ -32,7 +32,7 @@ from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.queue_renames import rename_queues
-from sluicegate.schemas.records import Ask, Permit, RiskTier, RuleRef, Threshold, TimeoutAction
+from sluicegate.schemas.records import Ask, Permit, RiskTier, RuleRef, Threshold, TimeoutAction, UnlockedAction
 
 if TYPE_CHECKING:
     from pydantic import BaseModel
@@ -317,6 +317,41 @@ class RequestPolicy:
             thresholds = [one for one in thresholds if one not in implicit]
         return first, thresholds
 
+    def add_unlocked(
+        self, own: RequestSettings, unlocks: Sequence[UnlockedAction], *, is_about_job: bool
+    ) -> RequestSettings:
+        """Return the settings of a workflow's approval together with the people of the later actions that it unlocks.
+
+        An action that merely goes to the default queue adds nobody if another action has a higher tier. Otherwise a
+        note after a payment would need an approver of its own. The job that carries the request keeps its people.
+        """
+        if not unlocks:
+            return own
+        highest = max((one.tier for one in unlocks), key=TIERS.index)
+        tier = max(highest, own.tier, key=TIERS.index)
+        deciding_tier = tier if is_about_job else highest
+        parts = [one for one in unlocks if one.tier == deciding_tier or self._names_people(one)]
+        first = UnlockedAction(step="", queue=own.queue, tier=own.tier, thresholds=own.thresholds)
+        if is_about_job or self._names_people(first):
+            parts.insert(0, first)
+        if all(one.queue == parts[0].queue and not one.thresholds for one in parts):
+            return replace(own, queue=parts[0].queue, tier=tier, thresholds=[])
+        thresholds: list[Threshold] = []
+        for part in parts:
+            added = [*part.thresholds]
+            if part.queue in self._listed_queues and not any(one.groups for one in added):
+                # The request has several queues now, so "one person of its queue" must name that queue.
+                added.append(
+                    Threshold(
+                        layer="workflow", rule=part.step, groups=[part.queue], is_route=True, allows_same_person=True
+                    )
+                )
+            thresholds += [one for one in added if one not in thresholds]
+        return replace(own, queue=parts[0].queue, tier=tier, thresholds=thresholds)
+
+    def _names_people(self, action: UnlockedAction) -> bool:
+        return {action.queue, *(group for one in action.thresholds for group in one.groups)} != {self._default_queue}
+
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
         """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""
         return self._rules.get((rule.layer, rule.id, rule.content_hash), RuleSettings())
@@ -335,18 +370,21 @@ def make_ask_rule(layer: str, name: str, reason: str, content: str) -> RuleRef:
 def settings_from_ask(ask: Ask, *, by_policy: bool) -> RuleSettings:
     """Return the request settings that a submitter specified when it asked for approval.
 
-    ``by_policy`` is true for a workflow. Only a workflow may set a deadline, or escalate a request that would otherwise
-    be denied at its deadline.
+    ``by_policy`` is true for a workflow. Only a workflow may name a queue, set a deadline, or escalate a request that
+    would otherwise be denied at its deadline.
     """
     on_timeout: TimeoutAction | None = "escalate" if ask.on_timeout == "approve" else ask.on_timeout
     if not by_policy and on_timeout == "escalate":
         on_timeout = None  # the default for the action; whether a timeout may approve is decided elsewhere
     if not by_policy and ask.timeout_sec is not None:
         on_timeout = "deny"  # otherwise an agent could skip a queue with a deadline of one second
+    route = ask.route if by_policy else None
     return RuleSettings(
+        route=route,
         timeout_sec=ask.timeout_sec if by_policy else None,
         on_timeout=on_timeout,
-        any_of=(Quorum(approve=min(ask.approvals, APPROVALS_MAX)),) if ask.approvals > 1 else (),
+        # A run can outlive the queue of its step. With a threshold, such a request is not open to everybody.
+        any_of=(Quorum(approve=min(ask.approvals, APPROVALS_MAX)),) if ask.approvals > 1 or route else (),
         defers_to_rules=True,
     )
 

@@ -11,7 +11,7 @@ person with the role `cfo`. A rule without thresholds needs one person, who may 
 approval alone would meet both.
 
 If `new-customer` were in another layer and named the queue `sales`, the two rules would need different people. Whether
-the approvers can be divided in that way is a bipartite matching, which `_count_unfilled` solves with augmenting paths.
+the approvers can be divided in that way is a bipartite matching, which `count_unfilled` solves with augmenting paths.
 """
 
 from __future__ import annotations
@@ -132,7 +132,7 @@ class Thresholds:
     def _can_divide(self, approvers: Collection[str], chosen: Iterable[Threshold]) -> bool:
         """Return whether each group can have its own approvers. Thresholds of the same group share theirs."""
         by_group = {frozenset(one.groups): one for one in sorted(chosen, key=lambda one: one.approve)}
-        return not _count_unfilled(
+        return not count_unfilled(
             [self._select(approvers, one) for one in by_group.values() for _ in range(one.approve)]
         )
 
@@ -149,7 +149,7 @@ class Thresholds:
         return any(terms.can_serve(person, queue, threshold.groups[0]) for queue in queues)
 
 
-def _count_unfilled(seats: Sequence[Collection[str]]) -> int:
+def count_unfilled(seats: Sequence[Collection[str]]) -> int:
     """Return how many seats stay empty if each person takes at most one. A seat is given by who may take it."""
     seat_of: dict[str, int] = {}
 

@@ -80,5 +80,6 @@ def join_judgements(
         if stricter.decision == "DENY"
         else merge_all([claimed.constraints, unclaimed.constraints], types),
         missing=tuple(sorted({*claimed.missing, *unclaimed.missing})),
+        errors=(*claimed.errors, *(error for error in unclaimed.errors if error not in claimed.errors)),
         observed=observed,
     )

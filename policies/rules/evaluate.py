@@ -84,6 +84,8 @@ class Subject(msgspec.Struct, frozen=True):
     """Whether the payload could not be read. A person must then approve the job."""
     claimed_tags: frozenset[str] = frozenset()
     """Those of ``risk_tags`` that only the agent has given."""
+    earlier_levels: tuple[int, ...] = ()
+    """The autonomy levels of the agents that have handed the job on."""
 
 
 class Judgement(msgspec.Struct, frozen=True):

@@ -37,6 +37,7 @@ from typing import Any, Final, TypeVar
 import msgspec
 import rfc8785
 
+from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.calls.knowledge import Knowledge
 from sluicegate.policies.calls.targets import TargetList
 from sluicegate.policies.documents import models as docs
@@ -79,7 +80,7 @@ from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.probe_events import Score
 from sluicegate.schemas.queue_renames import QueueLayout
-from sluicegate.schemas.records import DecisionKind, Permit, RuleError, RuleRef
+from sluicegate.schemas.records import DecisionKind, EarlierAgent, Permit, RuleError, RuleRef
 from sluicegate.schemas.snapshot_parts import Parts, compute_digest
 
 __all__ = ["DEFAULT_POOL", "Action", "CompiledPolicy", "compile_bundle", "compile_published", "content_hash"]
@@ -221,6 +222,9 @@ class CompiledPolicy:
     def judge(self, subject: Subject) -> Judgement:
         """Evaluate the policy for a subject. Do not mutate the result: it may be cached and shared."""
         judgement = self._judge_with_and_without_claims(subject)
+        for level in subject.earlier_levels:
+            at_level = self._judge_with_and_without_claims(msgspec.structs.replace(subject, level=level))
+            judgement = join_judgements(judgement, at_level, self._rules_by_key, self.constraint_types)
         agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
         is_suspect = subject.has_redaction_mark or subject.is_unread
@@ -235,6 +239,18 @@ class CompiledPolicy:
                 # `observed` stays None if nothing is in observe mode.
                 judgement = msgspec.structs.replace(enforced, observed=judgement.observed and full_judgement)
         return judgement
+
+    def bind_to_earlier(self, subject: Subject, agents: Iterable[EarlierAgent]) -> Subject:
+        """Return a subject that is also judged at the levels of these agents, unless they are only observed."""
+        enforced = (one for one in agents if not self.is_only_observed(self.get_agent_class(one.agent_id)))
+        levels = {one.level or 0 for one in (agents if self.is_only_observed(subject.agent_class) else enforced)}
+        return msgspec.structs.replace(subject, earlier_levels=tuple(sorted(levels))) if self._levels else subject
+
+    def list_derivable_tags(self, topic: str) -> set[str]:
+        """Return the risk tags that the content of a job on this topic can give."""
+        action = self.get_action(topic)
+        tags: set[str] = {*TAGS} if action.reads_arguments else set()
+        return tags | self.output_policy.phrase_classes if action.phrases else tags
 
     def _judge_with_and_without_claims(self, subject: Subject) -> Judgement:
         judgement = self._judge_by_rules(subject)

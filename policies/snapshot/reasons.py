@@ -139,7 +139,12 @@ def _find_next_rules(policy: CompiledPolicy, subject: Subject, skipped: Sequence
 
 
 def _add_hidden_rules(policy: CompiledPolicy, subject: Subject, rules: Sequence[RuleRef]) -> tuple[RuleRef, ...]:
-    return tuple(join_rules([*rules, *(more for rule in rules for more in _iter_hidden_rules(policy, subject, rule))]))
+    hidden = [more for rule in rules for more in _iter_hidden_rules(policy, subject, rule)]
+    for level in subject.earlier_levels:
+        at_level = msgspec.structs.replace(subject, level=level, earlier_levels=())
+        first_rules = _get_stopping_rules(policy.judge(at_level))
+        hidden += [more for rule in first_rules for more in _iter_hidden_rules(policy, at_level, rule)]
+    return tuple(join_rules([*rules, *hidden]))
 
 
 def find_reasons(

@@ -20,6 +20,7 @@ from sluicegate.files.faults import find_nearest, suggest
 from sluicegate.files.source import Source
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument, ThresholdEntry
+from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.requirement_checks import check_requirements
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX, DeskTerms
@@ -62,7 +63,7 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
             _check_routes(by_file[file], model, staffed)
             if by_file[file].has_text:
                 _check_approvers(by_file[file], model, staffed, agents[1].agents if agents is not None else [])
-        check_requirements(by_file, models, DeskTerms(None, _assume_keys(staffed)))
+        check_requirements(by_file, models, DeskTerms(None, assume_keys(staffed)))
 
 
 def _find_document(
@@ -151,6 +152,11 @@ def _check_routes(source: Source, model: BaseModel | None, reviewers: ReviewersD
     elif isinstance(model, docs.AutonomyDocument):
         for name, level in model.autonomy_levels.items():
             _check_rules(source, ("autonomy_levels", name, "rules"), level.rules, reviewers)
+    elif isinstance(model, WorkflowDocument):
+        for name, step in model.steps.items():
+            if step.route is not None and step.route not in reviewers.queues:
+                message = f"there is no queue `{step.route}` in reviewers.yaml"
+                source.add_fault(("steps", name, "route"), message, suggest(step.route, reviewers.queues))
     elif isinstance(model, ContractDocument):
         for index, entry in enumerate(model.routes):
             _check_queue(source, ("routes", index, "queue"), entry.queue, reviewers)
@@ -186,7 +192,7 @@ def _check_approvers(
 ) -> None:
     """Check that a rule's queue has enough approvers, and warn if the only one owns an agent."""
     rules = enumerate(model.rules if isinstance(model, docs.RulesDocument) else ())
-    terms = DeskTerms(None, _assume_keys(reviewers))
+    terms = DeskTerms(None, assume_keys(reviewers))
     for index, rule in rules:
         if rule.route is None or rule.route not in reviewers.queues:
             continue
@@ -209,7 +215,7 @@ def _check_threshold(source: Source, path: Path, threshold: ThresholdEntry, revi
     """Check that enough people are eligible to meet a threshold."""
     if threshold.groups is None:
         return
-    terms = DeskTerms(None, _assume_keys(reviewers))
+    terms = DeskTerms(None, assume_keys(reviewers))
     eligible = [
         person for person in reviewers.people if any(terms.is_in_group(person.id, group) for group in threshold.groups)
     ]
@@ -227,13 +233,13 @@ def _check_queue(source: Source, path: Path, queue: str, reviewers: ReviewersDoc
         message = f"there is no queue `{queue}` in reviewers.yaml"
         source.add_fault(path, message, suggest(queue, reviewers.queues))
         return
-    terms = DeskTerms(None, _assume_keys(reviewers))
+    terms = DeskTerms(None, assume_keys(reviewers))
     if not any(terms.can_serve(person.id, queue) for person in reviewers.people):
         message = f"nobody can work on the queue `{queue}`: no member has its skills"
         source.add_fault(path, message, "add members in reviewers.yaml, or use another queue")
 
 
-def _assume_keys(reviewers: ReviewersDocument) -> ReviewersDocument:
+def assume_keys(reviewers: ReviewersDocument) -> ReviewersDocument:
     """Return a copy in which everybody has a placeholder key, because keys may be added at publication."""
     people = [person.model_copy(update={"public_key": person.public_key or "-"}) for person in reviewers.people]
     return reviewers.model_copy(update={"people": people})

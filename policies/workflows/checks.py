@@ -39,9 +39,9 @@ Path = tuple[str | int, ...]
 _COMMON_KEYS: Final = ("type", "depends_on", "next", "timeout_sec", "on_timeout")
 _ACTION_KEYS: Final = ("topic", "risk_tags", "constraints", "input", "confidence", "retry")
 KEYS: Final[Mapping[str, tuple[str, ...]]] = {
-    "action": (*_COMMON_KEYS, *_ACTION_KEYS, "output"),
+    "action": (*_COMMON_KEYS, *_ACTION_KEYS, "output", "allow_direct"),
     "condition": ("type", "depends_on", "timeout_sec", "on_timeout", "reason", "branches"),
-    "approval": (*_COMMON_KEYS, "reason", "approvals"),
+    "approval": (*_COMMON_KEYS, "reason", "approvals", "route", "allow_same_person"),
     "parallel": (*_COMMON_KEYS, "steps", "wait_for"),
     "wait": ("type", "depends_on", "next", "wait_sec"),
     "subworkflow": (*_COMMON_KEYS, "workflow", "input", "output"),

@@ -165,6 +165,9 @@ def _build_step(
         retry=Retry() if retry is None else Retry(retry.attempts, retry.backoff_sec, retry.factor),
         reason=entry.reason or "",
         approvals=entry.approvals or 1,
+        route=entry.route,
+        allows_same_person=entry.allow_same_person,
+        allows_direct=entry.allow_direct,
         branches=tuple(
             Branch(label, qualify(branch.next), None if branch.when is None else parse(branch.when))
             for label, branch in entry.branches.items()

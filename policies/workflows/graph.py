@@ -163,17 +163,59 @@ def _build_precedence(steps: Mapping[str, Step]) -> dict[_Moment, list[_Moment]]
     return {moment: sorted(moments) for moment, moments in before.items()}
 
 
-def find_unreachable(steps: Mapping[str, Step]) -> list[str]:
-    """Return the steps that start under no combination of branches. There must be no cycle."""
+def find_unlocked_actions(steps: Mapping[str, Step], name: str) -> list[str]:
+    """Return the actions that can start after a step without a further approval. There must be no cycle.
+
+    If only other approvals follow, the step shares the actions that those unlock.
+    """
+    after: dict[_Moment, list[_Moment]] = {}
+    for moment, earlier in _build_precedence(steps).items():
+        for previous in earlier:
+            after.setdefault(previous, []).append(moment)
+    reached: set[_Moment] = set()
+    stack = [(name, True)]
+    actions: list[str] = []
+    while stack and not actions:
+        approvals = []
+        while stack:
+            if (moment := stack.pop()) in reached:
+                continue
+            reached.add(moment)
+            step, is_end = steps[moment[0]], moment[1]
+            if step.type == "approval" and step.on_timeout != "continue" and not is_end:
+                approvals.append((step.name, True))
+            else:
+                not_taken = _list_other_branches(steps, step, name)
+                stack += [later for later in after.get(moment, ()) if later[0] not in not_taken]
+        actions = [step.name for step in steps.values() if step.type == "action" and (step.name, False) in reached]
+        stack = approvals
+    return actions
+
+
+def _list_other_branches(steps: Mapping[str, Step], condition: Step, approval: str) -> set[str]:
+    """Return the steps to which a condition cannot lead any more once it waits for this approval."""
+    targets = {branch.next for branch in condition.branches}
+    if not any(approval in find_approval_chain(steps, target) for target in targets):
+        return set()
+    return targets.difference(find_return_targets(steps, condition.name))
+
+
+def iter_possible_runs(steps: Mapping[str, Step]) -> Iterator[set[str]]:
+    """Yield the steps that start under each combination of branches, or all steps if there are too many of those."""
     conditions = [step for step in steps.values() if step.type == "condition" and step.branches]
     if math.prod(len(step.branches) for step in conditions) > COMBINATIONS_MAX:
-        return []
+        yield {*steps}
+        return
     order = sort_steps(steps)
-    unreachable = {name for name, step in steps.items() if step.type != "compensate"}
     for taken in product(*(step.branches for step in conditions)):
-        unreachable -= _find_started(
-            steps, order, {step.name: branch for step, branch in zip(conditions, taken, strict=True)}
-        )
+        yield _find_started(steps, order, {step.name: branch for step, branch in zip(conditions, taken, strict=True)})
+
+
+def find_unreachable(steps: Mapping[str, Step]) -> list[str]:
+    """Return the steps that start under no combination of branches. There must be no cycle."""
+    unreachable = {name for name, step in steps.items() if step.type != "compensate"}
+    for started in iter_possible_runs(steps):
+        unreachable -= started
         if not unreachable:
             break
     return [name for name in steps if name in unreachable]
@@ -186,7 +228,8 @@ def _find_started(steps: Mapping[str, Step], order: list[str], taken: Mapping[st
     for name in order:
         step = steps[name]
         dependencies_met = not step.depends_on or any(dependency in started for dependency in step.depends_on)
-        if not dependencies_met or (step.is_successor and name not in successors):
+        is_parent_started = step.parent is None or step.parent in started
+        if not dependencies_met or not is_parent_started or (step.is_successor and name not in successors):
             continue
         started.add(name)
         if name not in taken:

@@ -25,6 +25,7 @@ from typing import Any, Final
 
 from sluicegate.policies.documents.definition import Definition, ExpressionError, Step, ValueAbsentError, ValueLostError
 from sluicegate.policies.workflows.run import Run
+from sluicegate.policies.workflows.when import parse
 
 PASS_THROUGH_TYPES: Final = ("condition", "approval", "wait")
 """Steps without their own result. They pass on the result of the step before."""
@@ -123,6 +124,37 @@ class RunValues:
                     result = self.get_result(run, name)
                 merged |= _to_mapping(name, result)
         return merged
+
+    def predict_payload(self, run: Run, step: Step) -> dict[str, Any] | None:
+        """Return the payload of an action that has not started; None if a step that is not over can still change it."""
+        try:
+            return self.build_payload(run, step) if self._is_input_final(run, step) else None
+        except (ExpressionError, TypeError, ValueError):
+            return None
+
+    def _is_input_final(self, run: Run, step: Step) -> bool:
+        steps = self._definition.steps
+        if step.parent is not None and not self._is_input_final(run, steps[step.parent]):
+            return False
+        paths = [path for expression in (step.input or {}).values() for path in parse(expression.text).paths]
+        prefix = "" if step.parent is None else f"{step.parent}."
+        named = [prefix + str(path[1]) if path[1:] else "" for path in paths if path[0] == "steps"]
+        if not all(name in steps and run.steps[name].phase == "over" for name in named):
+            return False
+        uses_previous = step.input is None or any(path[0] == "result" for path in paths)
+        stack, visited = [step] if uses_previous else [], set()
+        while stack:
+            current = stack.pop()
+            if current.is_successor and not current.depends_on and run.steps[current.name].input_step is None:
+                return False  # it gets the result of whichever step leads to it
+            for name in self._find_predecessors(run, current):
+                if run.steps[name].phase == "over" or name in visited:
+                    continue
+                if steps[name].type not in PASS_THROUGH_TYPES:
+                    return False
+                visited.add(name)
+                stack.append(steps[name])
+        return True
 
     def _get_start_payload(self, run: Run, parent: str | None) -> Any:
         """Return the payload that started the run, or the input of the subworkflow."""

@@ -37,12 +37,6 @@ def forward_lost_attempt(ctx: StepContext[ProcessorState], run_id: str | None) -
         ctx.send(WORKFLOW_REPLIES, run_id, event, f"{event_id}/run")
 
 
-def get_run_owners(ctx: StepContext[ProcessorState], began_by: str | None) -> list[str]:
-    """Return the owner of the agent that began a job's run, as a list of at most one. They may not approve the job."""
-    owner = ctx.control.get_agent_owner(began_by) if began_by and ctx.key.startswith(WORKFLOW) else None
-    return [] if owner is None else [owner]
-
-
 def _should_forward(event: Event) -> bool:
     if isinstance(event, Closed):
         return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself

@@ -8,19 +8,24 @@ from __future__ import annotations
 
 from typing import Any
 
+from sluicegate.processors.base.chains import NO_CHAIN, Chain, find_barred_people
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
 from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 
 
-def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: Any) -> ApprovalRequest:
+def build_request(
+    ctx: StepContext[ProcessorState], timeout_sec: int, chain: Chain = NO_CHAIN, **fields: Any
+) -> ApprovalRequest:
     """Build an approval request whose resolution returns to the current key. ``fields`` are its remaining fields."""
     policy = ctx.control.policy
     if policy.get_action(fields["topic"]).pool == AGENT_POOL:
         fields["facts"] = [*fields.get("facts", ()), RUN_BY_AGENT]
-    if fields.get("on_behalf_of") and fields.get("user_source", "agent") == "agent":
-        fields["claimed_people"] = [fields["on_behalf_of"], *fields.get("claimed_people", ())]
+    barred, user = find_barred_people(policy, chain.ancestors), fields.get("on_behalf_of")
+    is_certain = {**barred}
+    if user:
+        is_certain[user] = barred.get(user) or fields.get("user_source", "agent") != "agent"
     return ApprovalRequest(
         origin=ctx.processor.name,
         reply_key=ctx.key,
@@ -32,6 +37,9 @@ def build_request(ctx: StepContext[ProcessorState], timeout_sec: int, **fields: 
         policy_digest=policy.snapshot_digest,
         created_at_ms=ctx.at_ms,
         expires_at_ms=ctx.at_ms + timeout_sec * 1000,
+        earlier_agents=chain.list_agents(fields["agent_id"]),
+        excluded=sorted(barred.keys() - {user}),
+        claimed_people=sorted(person for person in is_certain if not is_certain[person]),
         **fields,
     )
 

@@ -20,7 +20,7 @@ from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.processors.desk.resolve import escalate_until_staffed, journal_move, note, resolve
 from sluicegate.processors.desk.state import OPEN_BUCKETS, DeskContext, RequestEntry, list_open_ids, load_request
 from sluicegate.schemas.events import ApprovalRequest
-from sluicegate.schemas.ids import BY_FAILSAFE
+from sluicegate.schemas.ids import BY_FAILSAFE, WORKFLOW
 from sluicegate.schemas.queue_renames import (
     QueueLayout,
     chain_renames,
@@ -115,6 +115,7 @@ def follow_renames(ctx: DeskContext, entry: RequestEntry, request: ApprovalReque
     named = {*entry.queues, *list_named_groups(request.thresholds), *filter(None, [request.escalates_to])}
     gone = sorted(named.difference(ctx.control.desk.queues))
     is_older = request.policy_digest != ctx.control.policy.snapshot_digest or request.kind == "lost_attempt"
+    is_older |= request.agent_id.startswith(WORKFLOW)  # a run keeps the routes with which it has started
     known = ctx.get(_QUEUES_ENTRY, _KnownQueues) if gone and (is_older or entry.renamed) else None
     if known is None or not (renamed := {queue: known.renamed[queue] for queue in gone if queue in known.renamed}):
         return

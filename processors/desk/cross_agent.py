@@ -25,7 +25,16 @@ from sluicegate.policies.rules.windows import (
 from sluicegate.processors.base.shares import count_share
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.schemas.events import ActionEnded, Comparison, ComparisonAnswered, SameAction, Share, Total
+from sluicegate.schemas.events import (
+    ActionEnded,
+    Comparison,
+    ComparisonAnswered,
+    Relay,
+    Relayed,
+    SameAction,
+    Share,
+    Total,
+)
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import RESOLUTIONS
 
@@ -67,6 +76,17 @@ def on_comparison(ctx: DeskContext, event: Comparison) -> None:
     )
     answer_id = derive_id("compared", event.agent_id, event.compared_seq)
     ctx.send(RESOLUTIONS, event.agent_id, answer, answer_id)
+
+
+def on_relay(ctx: DeskContext, event: Relay) -> None:
+    """Pass a message on to another agent's state at the gate, or to a run."""
+    ctx.note("relay", f"to `{event.to_key}`", None, event.agent_id)
+    ctx.send(
+        RESOLUTIONS,
+        event.to_key,
+        Relayed(**msgspec.structs.asdict(event)),
+        derive_id("relayed", ctx.key, ctx.state.seq),
+    )
 
 
 def on_ended(ctx: DeskContext, event: ActionEnded) -> None:

@@ -22,6 +22,7 @@ import msgspec
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.people.thresholds import Thresholds, list_named_groups
+from sluicegate.processors.desk.run_approvers import find_other_step
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty
 from sluicegate.schemas.events import AliasMatched
 
@@ -81,13 +82,19 @@ def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
         return "own_approval", "you approved this job, so another person must audit it"
     if is_known_as(ctx, person, partial(is_barred, request)) or _is_current_owner(ctx, request, person):
         return "own_agent", "this is your own job; another person must decide"
+    if (step := find_other_step(ctx, request, person)) is not None:
+        return (
+            "already_voted",
+            f"you have approved the step `{step}` of this run; another person must approve this step",
+        )
     return None
 
 
 def _is_current_owner(ctx: DeskContext, request: ApprovalRequest, person: str) -> bool:
-    """Return whether a policy that was published after the request has made this person the owner of its agent."""
-    owner = ctx.control.get_agent_owner(request.agent_id)
-    return owner not in (None, request.agent_owner) and is_known_as(ctx, person, lambda name: name == owner)
+    """Return whether a policy that is newer than the request makes this person the owner of one of its agents."""
+    agent_ids = request.agent_id, *(agent.agent_id for agent in request.earlier_agents)
+    owners = {*map(ctx.control.get_agent_owner, agent_ids)} - {None, request.agent_owner, *request.excluded}
+    return bool(owners) and is_known_as(ctx, person, lambda name: name in owners)
 
 
 def is_known_as(ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:

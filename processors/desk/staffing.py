@@ -3,8 +3,8 @@
 `eligibility.py` says who may decide. This module looks at all of these people together, so that the desk can pass on a
 request whose people are away, count a deadline in working hours, and tell silence from absence.
 
-An agent can exclude a person by naming them as its user. That must not bring anybody else in, so a request is never
-passed on while it lacks people because of such a claim.
+An agent can exclude a person by naming them as its user, or by naming a parent. That must not bring anybody else in,
+so a request is never passed on while it lacks people because of such a claim.
 """
 
 from __future__ import annotations
@@ -31,7 +31,9 @@ def ignore_claims(request: ApprovalRequest) -> ApprovalRequest:
     """Return the request as it would be if its agent had not named anybody."""
     claimed = request.claimed_people
     user = None if request.on_behalf_of in claimed else request.on_behalf_of
-    return replace(request, on_behalf_of=user, excluded=[name for name in request.excluded if name not in claimed])
+    excluded = [name for name in request.excluded if name not in claimed]
+    verified = [agent for agent in request.earlier_agents if agent.is_verified]
+    return replace(request, on_behalf_of=user, excluded=excluded, earlier_agents=verified)
 
 
 def _iter_voters(

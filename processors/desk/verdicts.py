@@ -27,6 +27,7 @@ from sluicegate.processors.desk import second_review as desk_second
 from sluicegate.processors.desk.changes import follow_renames, may_have_run
 from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
 from sluicegate.processors.desk.resolve import authenticate_person, move_to_next_approvers, note, refuse, resolve
+from sluicegate.processors.desk.run_approvers import record_approval
 from sluicegate.processors.desk.state import (
     DeskContext,
     RequestEntry,
@@ -115,6 +116,8 @@ def _resolve_verdict_voter(
     ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, person: str, duty: ReviewerDuty
 ) -> Voter | Fault:
     """Return the person whom a verdict counts for, or the fault that says why it does not count."""
+    if verdict.verdict == "deny":  # whoever has approved an earlier step of a run can still stop the run
+        request = msgspec.structs.replace(request, separate_step=None)
     voter = resolve_voter(ctx, entry, request, person, duty)
     if isinstance(voter, tuple) or verdict.verdict == "deny":
         return voter
@@ -235,6 +238,7 @@ def _count_verdict(
     duty.batch_kind = _compute_batch_kind(request) if verdict.batch_id else ""
     if verdict.verdict == "approve":
         _count_approval_streak(ctx, person, duty)
+        record_approval(ctx, request, (person, voter.member))
     save_duty(ctx, person, duty)
     release_claim(ctx, request.request_id, entry, person)
     if denied:

@@ -76,9 +76,9 @@ def choose_whom_to_ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: 
     }
     runs_itself = action.pool == AGENT_POOL
     accepts_user = runs_itself and can_user_confirm(policy, subject, reasons)
-    coverage = permits.find_coverage(
-        ctx, intent, reasons, ruling.reading.scopes, approval.asked, accepts_user=accepts_user
-    )
+    # A permit is for one agent's own work, so a job that was handed on neither uses one nor leads to one.
+    scopes = [] if job.chain.ancestors else ruling.reading.scopes
+    coverage = permits.find_coverage(ctx, intent, reasons, scopes, approval.asked, accepts_user=accepts_user)
     was_denied = identical_calls.find_denial(ctx, intent, job) is not None
     needs_reviewer = approval.found_wrong or was_denied or subject.is_unread
     is_routine = not needs_reviewer and not judgement.errors

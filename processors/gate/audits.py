@@ -207,7 +207,7 @@ def _request_audit(
         request.redaction_details, request.output_hash = result.redaction_details, result.output_hash
     if fits:
         request.output = output
-    draw_probe(ctx, intent, request)
+    draw_probe(ctx, intent, job.chain, request)
     send_request(ctx, request)
 
 

@@ -13,7 +13,8 @@ is in `processors/desk/cross_agent.py`.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
@@ -30,6 +31,7 @@ from sluicegate.processors.gate.state import (
     JobEntry,
     PendingJudgement,
     end_action,
+    get_submission_ids,
     mark_in_flight,
     save_job,
 )
@@ -45,31 +47,42 @@ if TYPE_CHECKING:
 _STATUS_TEXTS: Final = {"running": "submitted", "done": "done", "unknown": "perhaps done: its worker was lost,"}
 
 
-def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
-    """Ask the desk about other jobs. The job waits for the answer, and keeps its reading meanwhile."""
-    fields: dict[str, Any] = {
-        "job_id": intent.job_id,
-        "agent_id": intent.agent_id,
-        "shares": list_shares(ctx, intent, reading),
-    }
-    if reading.action_hash != job.judged.action_hash:
-        end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
+def wait_for_input(
+    ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading, shares: Sequence[Share] = ()
+) -> PendingJudgement:
+    """Let a job wait, with its reading, for an answer about other agents. The caller asks, and saves the job."""
     seq = ctx.journal(
         Compared,
-        **fields,
+        **get_submission_ids(intent, job),
         **copy_user(intent),
-        submission_seq=job.submission_seq,
+        shares=[*shares],
         reading=reading,
         terms_hash=intent.terms_hash,
     ).seq
     kept = replace(reading, edited=None)  # the job's entry has the edited payload already
     job.pending = PendingJudgement(reading=kept, policy_digest=ctx.control.policy.snapshot_digest, seq=seq)
-    job.judged.action_hash = reading.action_hash or ""
     job.phase, job.hold_until_ms = "held", 0
     mark_in_flight(ctx, job)
     # The next job may be read before this one is judged, and must know that this one writes a script.
     get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
-    question = Comparison(desk=DEFAULT_DESK, compared_seq=seq, action=reading.action_hash, **fields)
+    return job.pending
+
+
+def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
+    """Ask the desk about other jobs. The job waits for the answer."""
+    shares = list_shares(ctx, intent, reading)
+    if reading.action_hash != job.judged.action_hash:
+        end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
+    seq = wait_for_input(ctx, intent, job, reading, shares).seq
+    job.judged.action_hash = reading.action_hash or ""
+    question = Comparison(
+        job_id=intent.job_id,
+        agent_id=intent.agent_id,
+        desk=DEFAULT_DESK,
+        compared_seq=seq,
+        action=reading.action_hash,
+        shares=shares,
+    )
     question.counted, job.counted.desk_shares = job.counted.desk_shares, []
     ctx.send(REQUESTS, DEFAULT_DESK, question, derive_id("comparison", intent.agent_id, seq))
     save_job(ctx, intent.job_id, job)

@@ -99,6 +99,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
         session=intent.session if by_agent else None,
+        earlier_agent_ids=job.chain.list_agent_ids(ctx.key),
         earlier_grant_id=find_earlier_grant(ctx, intent),
     )
     if AMOUNT in action.facts and action.facts[AMOUNT].money:
@@ -120,7 +121,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         Granted,
         **terms,
         retry_safe=action.retry_safe,
-        began_by=intent.began_by,
+        earlier_agents=job.chain.list_agents(ctx.key),
         title=job.judged.title,
         runner_id=runner_id,
         after_lost_attempt=job.attempt.lost,

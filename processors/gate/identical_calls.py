@@ -12,6 +12,9 @@ confirmation can replace that reviewer, and the reviewer's approval lifts the de
 
 A denial stands for every end user of its conversation, unless both users are authenticated and differ. Otherwise an
 agent could escape a denial by claiming another user.
+
+A job that was handed on inherits the denials of its ancestors. A workflow's job also hands its own denial back to the
+agent that started the run. A job never does that for a parent, because anybody can name one.
 """
 
 from __future__ import annotations
@@ -22,9 +25,10 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.processors.base.chains import get_starter, send_relay
 from sluicegate.processors.gate.state import GateContext, JobEntry, load_job
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.events import IdenticalCall, Intent, RuleRef
+from sluicegate.schemas.events import Ancestor, DenialChange, IdenticalCall, InheritedDenial, Intent, Relay, RuleRef
 from sluicegate.schemas.ids import is_in_conversation
 
 DENIED_BEFORE: Final = RuleRef(
@@ -35,6 +39,14 @@ DENIED_BEFORE: Final = RuleRef(
     reason="a reviewer has denied an identical call in this conversation",
 )
 """The rule that a decision names if an earlier denial stands."""
+DENIED_FOR_ANCESTOR: Final = RuleRef(
+    layer="gate",
+    id="denied-for-earlier-agent",
+    content_hash="",
+    decision="REQUIRE_APPROVAL",
+    reason="A reviewer has denied an identical call of an agent that has handed this job on",
+)
+"""The rule that holds an otherwise allowed job, if the denial that it inherits belongs to no conversation."""
 CALLS_MAX: Final = 5
 """How many waiting calls, and how many denied ones, a request names."""
 REASON_CHARS_MAX: Final = 500
@@ -64,45 +76,68 @@ def get_conversation(intent: Intent) -> str | None:
     return intent.conversation_id if is_subagent else intent.correlation_id
 
 
-def _history_name(job: JobEntry) -> str:
-    return f"call/{job.call_hash}"
+def _history_name(call_hash: str) -> str:
+    return f"call/{call_hash}"
 
 
-def _denial_name(job: JobEntry, conversation: str, users: str) -> str:
-    return f"denial/{job.call_hash}/{conversation} {users}"
+def _denial_name(call_hash: str, conversation: str, users: str) -> str:
+    return f"denial/{call_hash}/{conversation} {users}"
 
 
-def _find_denials(ctx: GateContext, intent: Intent, job: JobEntry) -> dict[str, IdenticalCall]:
+def _find_denials(ctx: GateContext, caller: Intent | Ancestor, call_hash: str) -> dict[str, IdenticalCall]:
     """Return the denials that stand against a job, by the names of their entries.
 
     A job of `chat-1/helper` can use the permits of `chat-1`, so the denials of `chat-1` stand against it too.
     """
     # Few calls have a history, so most jobs need only this one lookup.
-    if not job.call_hash or job.approval.is_by_person or ctx.get(_history_name(job), CallHistory) is None:
+    if not call_hash or ctx.get(_history_name(call_hash), CallHistory) is None:
         return {}
-    user = get_user(intent)
+    user = get_user(caller)
     groups = _FOR_ALL, f"user:{user.id}" if user.is_authenticated else _FOR_CLAIMED
-    conversations = accumulate((intent.correlation_id or "").split("/"), "{}/{}".format)
-    names = (_denial_name(job, conversation, users) for conversation in conversations for users in groups)
+    conversations = accumulate((caller.correlation_id or "").split("/"), "{}/{}".format)
+    names = (_denial_name(call_hash, conversation, users) for conversation in conversations for users in groups)
     entries = {name: ctx.get(name, StandingDenial) for name in names}
     return {name: entry.call for name, entry in entries.items() if entry and entry.forget_at_ms > ctx.at_ms}
 
 
+def list_inherited(ctx: GateContext, call_hash: str, ancestors: Iterable[Ancestor]) -> list[InheritedDenial]:
+    """Return the denials of a call that stand for those of these ancestors that are the current agent."""
+    return [
+        InheritedDenial(
+            # The reviewer's words may be about another user, and naming a parent must not reveal them.
+            call=call if ancestor.is_verified else msgspec.structs.replace(call, reason=None),
+            has_conversation=bool(ancestor.correlation_id),
+        )
+        for ancestor in ancestors
+        if ancestor.agent_id == ctx.key
+        for call in [*_find_denials(ctx, ancestor, call_hash).values()][:1]
+    ]
+
+
+def get_inherited(job: JobEntry) -> tuple[InheritedDenial, ...]:
+    """Return the denials of its ancestors that stand against a job."""
+    return () if job.approval.is_by_person else job.chain.denials
+
+
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
     """Return a denial that stands against a job, or None. None stands against a job that a person has approved."""
-    return next(iter(_find_denials(ctx, intent, job).values()), None)
+    if job.approval.is_by_person:
+        return None
+    own = _find_denials(ctx, intent, job.call_hash).values()
+    return next(iter([*own, *(denial.call for denial in job.chain.denials)]), None)
 
 
 def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Return whether an earlier denial ends a job without a new question to a reviewer."""
-    return bool(get_conversation(intent)) and intent.ask is None and find_denial(ctx, intent, job) is not None
+    has_conversation = bool(get_conversation(intent)) or any(one.has_conversation for one in job.chain.denials)
+    return has_conversation and intent.ask is None and find_denial(ctx, intent, job) is not None
 
 
 def list_for_reviewer(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
     """Return the identical calls that the reviewer of a job should know of."""
     if not job.call_hash:
         return []
-    others, denial = _list_calls(ctx, job), find_denial(ctx, intent, job)
+    others, denial = _list_calls(ctx, job.call_hash), find_denial(ctx, intent, job)
     return others if denial is None or denial in others else [denial, *others]
 
 
@@ -115,7 +150,7 @@ def add_request(ctx: GateContext, intent: Intent, job: JobEntry, request_id: str
     """Remember a new request."""
     if job.call_hash:
         own = IdenticalCall(request_id=request_id, job_id=intent.job_id, at_ms=ctx.at_ms)
-        _save_calls(ctx, job, [*_list_calls(ctx, job), own])
+        _save_calls(ctx, job.call_hash, [*_list_calls(ctx, job.call_hash), own])
 
 
 def record_denial(
@@ -132,23 +167,54 @@ def record_denial(
         by=by,
         reason=reason and reason[:REASON_CHARS_MAX],
     )
-    _save_calls(ctx, job, [*(call for call in _list_calls(ctx, job) if call.request_id != request_id), denied])
-    user, conversation = get_user(intent), get_conversation(intent) or ""
+    _store_denial(ctx, intent, get_conversation(intent) or "", job.call_hash, denied)
+    _tell_starter(ctx, intent, job, denied, [])
+
+
+def _store_denial(
+    ctx: GateContext, caller: Intent | Ancestor, conversation: str, call_hash: str, denied: IdenticalCall
+) -> None:
+    others = (call for call in _list_calls(ctx, call_hash) if call.request_id != denied.request_id)
+    _save_calls(ctx, call_hash, [*others, denied])
+    user = get_user(caller)
     for users in (f"user:{user.id}", _FOR_CLAIMED) if user.is_authenticated else (_FOR_ALL,):
-        _put(ctx, _denial_name(job, conversation, users), StandingDenial(denied, _compute_expiry(ctx)))
+        _put(ctx, _denial_name(call_hash, conversation, users), StandingDenial(denied, _compute_expiry(ctx)))
 
 
 def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """End the denial that stands against a job, if the reviewers who have just approved the job were shown it."""
-    for name, denial in _find_denials(ctx, intent, job).items():
-        if denial.request_id in job.approval.shown_denials:
+    if job.approval.shown_denials and not job.approval.is_by_person:
+        _end_denials(ctx, intent, job.call_hash, job.approval.shown_denials)
+        _tell_starter(ctx, intent, job, None, job.approval.shown_denials)
+
+
+def _tell_starter(
+    ctx: GateContext, intent: Intent, job: JobEntry, denied: IdenticalCall | None, lifted: list[str]
+) -> None:
+    if (starter := get_starter(intent)) is not None:
+        change = DenialChange(starter=starter, call_hash=job.call_hash, denied=denied, lifted=lifted)
+        send_relay(
+            ctx, Relay(job_id=intent.job_id, agent_id=ctx.key, origin="gate", to_key=starter.agent_id, denial=change)
+        )
+
+
+def apply_change(ctx: GateContext, change: DenialChange) -> None:
+    """Let what people have decided about a workflow's job count for the current agent, which has started the run."""
+    if change.denied is not None:
+        _store_denial(ctx, change.starter, change.starter.correlation_id or "", change.call_hash, change.denied)
+    _end_denials(ctx, change.starter, change.call_hash, change.lifted)
+
+
+def _end_denials(ctx: GateContext, caller: Intent | Ancestor, call_hash: str, request_ids: list[str]) -> None:
+    for name, denial in _find_denials(ctx, caller, call_hash).items():
+        if denial.request_id in request_ids:
             # It expires now instead of being deleted, because `_put` queues only a new entry for deletion.
             ctx.put(name, StandingDenial(denial, ctx.at_ms))
 
 
-def _list_calls(ctx: GateContext, job: JobEntry) -> list[IdenticalCall]:
+def _list_calls(ctx: GateContext, call_hash: str) -> list[IdenticalCall]:
     """Return the identical calls that still wait, or were denied within the idempotency window."""
-    history = ctx.get(_history_name(job), CallHistory)
+    history = ctx.get(_history_name(call_hash), CallHistory)
     window_ms = _compute_expiry(ctx) - ctx.at_ms
 
     def is_current(call: IdenticalCall) -> bool:
@@ -160,10 +226,10 @@ def _list_calls(ctx: GateContext, job: JobEntry) -> list[IdenticalCall]:
     return [] if history is None else [call for call in history.calls if is_current(call)]
 
 
-def _save_calls(ctx: GateContext, job: JobEntry, calls: list[IdenticalCall]) -> None:
+def _save_calls(ctx: GateContext, call_hash: str, calls: list[IdenticalCall]) -> None:
     waiting = [call for call in calls if call.outcome is None][-CALLS_MAX:]
     denied = [call for call in calls if call.outcome is not None][-CALLS_MAX:]
-    _put(ctx, _history_name(job), CallHistory([*denied, *waiting], _compute_expiry(ctx)))
+    _put(ctx, _history_name(call_hash), CallHistory([*denied, *waiting], _compute_expiry(ctx)))
 
 
 def _put(ctx: GateContext, name: str, entry: CallHistory | StandingDenial) -> None:

@@ -1,10 +1,11 @@
 """The second stage: evaluate the policy on a job's reading and its agent's history. Pure.
 
-The policy's own judgement is adjusted for three things that no rule sees:
+The policy's own judgement is adjusted for four things that no rule sees:
 
 - The submitter can ask for an approval.
 - Earlier approvals of the same job keep their constraints.
 - A reviewer's denial of an identical call stands (`identical_calls.py`).
+- A job whose parents cannot be found is denied, because nobody knows what binds it (`earlier_agents.py`).
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from msgspec.structs import replace
 from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.rules.evaluate import RANKS, Judgement
+from sluicegate.policies.snapshot.compile import MODE_LAYER
 from sluicegate.processors.gate import identical_calls
 from sluicegate.processors.gate.facts import (
     ComputedFacts,
@@ -40,6 +42,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import WORKFLOW
 
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
+UNKNOWN_PARENT: Final = RuleRef(layer="gate", id="unknown-parent", content_hash="", decision="DENY")
 
 
 class Ruling(NamedTuple):
@@ -69,12 +72,14 @@ def judge(
     """
     policy = ctx.control.policy
     computed = collect_facts(get_history(ctx), intent, job.counted, reading, level, supplied)
+    if job.chain.ancestors:
+        computed = replace(computed, subject=policy.bind_to_earlier(computed.subject, job.chain.list_agents(ctx.key)))
     judgement = policy.judge(computed.subject)
     if as_enforced:
         judgement = judgement.observed or judgement
     judgement, rules = add_requested_approval(intent, judgement)
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
-    judgement, rules = _apply_earlier_denial(ctx, intent, job, judgement, rules)
+    judgement, rules = _apply_earlier_jobs(ctx, intent, job, judgement, rules)
     job.judged.routing_facts = policy.requests.select_routing_facts(computed.subject.facts)
     job.judged.claimed_tags = sorted(computed.subject.claimed_tags)
     job.judged.time_facts = read_time_facts(ctx, intent)
@@ -137,12 +142,22 @@ def _merge_approved_constraints(
     return replace(judgement, constraints=merged, decision=decision), rules
 
 
-def _apply_earlier_denial(
+def _apply_earlier_jobs(
     ctx: GateContext, intent: Intent, job: JobEntry, judgement: Judgement, rules: list[RuleRef]
 ) -> tuple[Judgement, list[RuleRef]]:
-    """Return the judgement and its rules, or a denial if a reviewer has denied an identical call."""
+    """Return the judgement and its rules, made stricter by the denial of an identical call or by an unknown parent."""
     is_observed = judgement.observed is not None and judgement.decision == "ALLOW"
-    if judgement.decision == "DENY" or is_observed or not identical_calls.is_denied_at_once(ctx, intent, job):
+    if job.chain.fault or job.chain.denials:  # one observed layer must not free a job that the other layers enforce
+        is_observed = is_observed and any(rule.layer == MODE_LAYER for rule in rules)
+    if judgement.decision == "DENY" or is_observed:
         return judgement, rules
-    rule = identical_calls.DENIED_BEFORE
+    if job.chain.fault is not None:
+        rule = replace(UNKNOWN_PARENT, reason=job.chain.fault)
+    elif identical_calls.is_denied_at_once(ctx, intent, job):
+        rule = identical_calls.DENIED_BEFORE
+    elif judgement.decision != "REQUIRE_APPROVAL" and identical_calls.get_inherited(job):
+        rule = identical_calls.DENIED_FOR_ANCESTOR
+        return replace(judgement, decision=rule.decision, reason=rule.reason or ""), [rule]
+    else:
+        return judgement, rules
     return replace(judgement, decision="DENY", reason=rule.reason or "", constraints={}), [rule]

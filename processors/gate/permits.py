@@ -44,11 +44,10 @@ from sluicegate.policies.snapshot.reasons import (
 )
 from sluicegate.policies.snapshot.subject import compute_window_share
 from sluicegate.processors.base.context import ExpiringEntry, get_approvers
-from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.gate import permit_store as store
 from sluicegate.processors.gate.identical_calls import get_conversation
 from sluicegate.processors.gate.state import GateContext, JobEntry, PermitOffer, load_job
-from sluicegate.schemas.end_users import NO_USER, copy_user, get_user
+from sluicegate.schemas.end_users import NO_USER, EndUser, copy_user, get_user
 from sluicegate.schemas.events import (
     Basis,
     Intent,
@@ -208,7 +207,7 @@ def _names(permit: store.StoredPermit, scope: Scope) -> bool:
 
 def _list_barred(ctx: GateContext, intent: Intent) -> list[str]:
     """Return the people whose own job this is. They cannot approve it, so their permits do not cover it either."""
-    people = (intent.on_behalf_of, ctx.control.get_agent_owner(ctx.key), *get_run_owners(ctx, intent.began_by))
+    people = (intent.on_behalf_of, ctx.control.get_agent_owner(ctx.key))
     return sorted({person for person in people if person is not None})
 
 
@@ -416,10 +415,17 @@ def end_after_denial(ctx: GateContext, intent: Intent, by: str | None) -> None:
     The gate cannot tell which part of a call a person objected to, so all of these permits end. That includes those of
     other users, if the agent could reach them by claiming another user.
     """
-    if (conversation := get_conversation(intent)) is not None:
+    end_in_conversation(ctx, get_conversation(intent), get_user(intent), by, intent.job_id)
+
+
+def end_in_conversation(
+    ctx: GateContext, conversation: str | None, user: EndUser, by: str | None, job_id: str | None
+) -> None:
+    """As `end_after_denial`, also for the denial of a job that the conversation has handed to a workflow."""
+    if conversation is not None:
         usable = store.list_conversation_permits(ctx, conversation)
-        ended = [given.permit_id for given in usable if not get_user(given).is_certainly_not(get_user(intent))]
-        store.end_permits(ctx, ended, "denied", by=by, job_id=intent.job_id)
+        ended = [given.permit_id for given in usable if not get_user(given).is_certainly_not(user)]
+        store.end_permits(ctx, ended, "denied", by=by, job_id=job_id)
 
 
 def on_permit_command(ctx: GateContext, event: PermitCommandForwarded) -> None:

@@ -14,6 +14,7 @@ import msgspec
 
 from sluicegate.policies.probes.disguise import Choices
 from sluicegate.policies.trust.sampling import format_probability
+from sluicegate.processors.base.chains import NO_CHAIN, Chain
 from sluicegate.processors.base.context import DEFAULT_DESK, get_decider
 from sluicegate.processors.gate.state import GateContext
 from sluicegate.schemas.events import ApprovalRequest, Intent, ProbeDrawn, ProbePlanted, Resolution
@@ -42,6 +43,7 @@ class PendingProbe(msgspec.Struct, kw_only=True):
     has_source_ended: bool = False
     is_source_right: bool = False
     """Whether the real call was approved as it was, or found correct."""
+    chain: Chain = NO_CHAIN
     turn: int = 0
     """For a model: the number of this probe under its first rule."""
 
@@ -59,7 +61,7 @@ class PendingProbe(msgspec.Struct, kw_only=True):
         )
 
 
-def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> None:
+def draw_probe(ctx: GateContext, intent: Intent, chain: Chain, request: ApprovalRequest) -> None:
     """Draw whether a new approval request or audit sample gets a probe, if the policy has probes or names a model."""
     terms = ctx.control.policy.desk
     model = terms.models.get(request.model_id or "")
@@ -85,7 +87,7 @@ def draw_probe(ctx: GateContext, intent: Intent, request: ApprovalRequest) -> No
         return
     choices = Choices(f"draw {source_id}")
     is_for_people = choices.pick(range(10**6)) * probability < Decimal(repr(people_rate)) * 10**6
-    pending = PendingProbe(intent=intent, source=request, is_for_people=is_for_people)
+    pending = PendingProbe(intent=intent, source=request, is_for_people=is_for_people, chain=chain)
     if request.model_rules:
         counts = {rule: count for rule, count in ctx.state.model_probes.items() if rule in ctx.control.policy.rule_keys}
         pending.turn = counts.get(request.model_rules[0], 0)

@@ -189,6 +189,7 @@ class _ProbeMaker:
         """Return the request about a call; None if the policy would not ask anybody about it."""
         ctx, intent = self._ctx.build_scratch(), self._build_intent(call)
         job = create_job(ctx, intent, ctx.state.seq)  # the number of this step's note, so it belongs to no job
+        job.chain = replace(self._pending.chain, denials=())
         content = open_content(ctx, intent)
         if isinstance(content, Unreadable):
             return None

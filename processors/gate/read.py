@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.calls.effects import TAGS, build_effects_title, select_shown
+from sluicegate.policies.calls.effects import build_effects_title, select_shown
 from sluicegate.policies.output.marks import has_mark
 from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.policies.rules.facts import DONE_BEFORE
@@ -38,6 +38,7 @@ from sluicegate.policies.snapshot.subject import (
     inspect_payload,
     merge_tags,
 )
+from sluicegate.processors.base.chains import get_starter
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate.end_users import matches_signed_user, needs_signed_user_check
 from sluicegate.processors.gate.facts import ReadingHistory, get_read_facts, to_recorded_facts
@@ -142,11 +143,15 @@ def _decrypt_session(ctx: GateContext, intent: Intent) -> Session:
 
 def hash_call(ctx: GateContext, content: Content) -> str:
     """Return the keyed hash that an agent's identical calls share, including those of the runs that it has started."""
+    return hash_call_as(ctx, content, (get_starter(content.intent) or content.intent).agent_id)
+
+
+def hash_call_as(ctx: GateContext, content: Content, agent_id: str) -> str:
+    """Return the `call_hash` that a job would have if this agent had submitted it."""
     intent = content.intent
     action = ctx.control.policy.get_action(intent.topic)
     folder = find_place(action, content.session).cwd if action.effects or action.text_facts else None
     # With the agent in the hash, no agent can test a guess about the payload of another one.
-    agent_id = intent.began_by if intent.agent_id.startswith(WORKFLOW) else intent.agent_id
     return ctx.control.keyed_hash(f"call {agent_id} {describe_call(intent.topic, content.payload, folder)}")
 
 
@@ -286,13 +291,6 @@ def disclose_subject(keys: Keyring, scope: Scope) -> Sealed | None:
         return None
 
 
-def list_derivable_tags(policy: CompiledPolicy, topic: str) -> set[str]:
-    """Return the risk tags that the content of a job on this topic can give."""
-    action = policy.get_action(topic)
-    tags: set[str] = {*TAGS} if action.reads_arguments else set()
-    return tags | policy.output_policy.phrase_classes if action.phrases else tags
-
-
 def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading) -> Reading:
     """Return a reading from elsewhere without what no content of this job could have given.
 
@@ -305,7 +303,7 @@ def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading)
     return replace(
         reading,
         facts=to_recorded_facts(get_read_facts(policy, intent.topic, reading), action),
-        tags=sorted(list_derivable_tags(policy, intent.topic).intersection(reading.tags)),
+        tags=sorted(policy.list_derivable_tags(intent.topic).intersection(reading.tags)),
         schema_violation=None if action.payload_schema is None else reading.schema_violation,
         scopes=[replace(scope, subject=with_key_id(scope.subject, key_id), rules=[]) for scope in reading.scopes],
         title=with_key_id(reading.title, key_id),

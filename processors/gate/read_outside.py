@@ -17,7 +17,6 @@ from sluicegate.processors.gate.read import (
     Unreadable,
     get_key_id,
     hash_call,
-    list_derivable_tags,
     read_content,
 )
 from sluicegate.processors.gate.state import GateContext
@@ -97,7 +96,7 @@ def _assume_worst(policy: CompiledPolicy, content: Content, numbers: list[Fact])
     conditions = {condition.name: None for condition in policy.get_conditions(intent.topic)}
     return Reading(
         facts=[*numbers, *to_recorded_facts(conditions, action)],
-        tags=sorted(list_derivable_tags(policy, intent.topic)),
+        tags=sorted(policy.list_derivable_tags(intent.topic)),
         schema_violation=None if action.payload_schema is None else UNCHECKED_SCHEMA,
         file_marks=[TOO_MANY_MARKS] if intent.correlation_id and action.effects else [],
         is_unread=True,

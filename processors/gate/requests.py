@@ -12,12 +12,11 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
-from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.gate import identical_calls, trust
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.state import GateContext, JobEntry, timer_name, unmark_in_flight
-from sluicegate.schemas.events import ApprovalRequest, Fact, Intent, Reading, RequestKind, RuleRef
+from sluicegate.schemas.events import ApprovalRequest, Ask, Fact, Intent, Reading, RequestKind, RuleRef
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 
 if TYPE_CHECKING:
@@ -77,10 +76,12 @@ def open_request(
         request.conversation_permit = offer.for_conversation
         _add_reading(ctx, request, reading or Reading())
         request.identical_calls = others
+        if (ask := get_workflow_ask(intent, rules)) is not None:
+            request.unlocks, request.separate_step = ask.unlocks, ask.separate_step
         identical_calls.add_request(ctx, intent, job, request.request_id)
         if first_review is not None:
             request.model_id, request.model_rules, request.user_can_confirm = first_review
-        draw_probe(ctx, intent, request)
+        draw_probe(ctx, intent, job.chain, request)
     ctx.state.open_requests += 1
     job.approval.request_id = request.request_id
     job.phase = "asked"
@@ -132,13 +133,21 @@ def resolve_terms(
     does it approve a request under one of the gate's own rules.
     """
     can_auto_approve = all_evaluated and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
-    return policy.requests.resolve_settings(
+    terms = policy.requests.resolve_settings(
         rules,
         policy.get_action(intent.topic),
         requested,
         timeout_may_approve=can_auto_approve,
         layer_settings=_get_submitter_terms(intent),
     )
+    ask = get_workflow_ask(intent, rules)
+    return terms if ask is None else policy.requests.add_unlocked(terms, ask.unlocks, is_about_job=True)
+
+
+def get_workflow_ask(intent: Intent, rules: list[RuleRef]) -> Ask | None:
+    """Return the workflow's approval that a request with these rules decides, if there is one."""
+    is_asked = intent.agent_id.startswith(WORKFLOW) and any(rule.layer == ASK_LAYER for rule in rules)
+    return intent.ask if is_asked else None
 
 
 def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
@@ -242,6 +251,6 @@ def build_job_request(
         correlation_id=intent.correlation_id,
         facts=facts,
         level=trust.get_level(ctx, intent.topic),
-        excluded=get_run_owners(ctx, intent.began_by),
+        chain=job.chain,
         **term_fields,
     )

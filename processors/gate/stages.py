@@ -16,10 +16,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from sluicegate.policies.rules.evaluate import Judgement
+from sluicegate.processors.base.chains import Inquiry
 from sluicegate.processors.gate import audits, trust
 from sluicegate.processors.gate.ask import Choice, ask, choose_whom_to_ask
 from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, request_comparison
+from sluicegate.processors.gate.earlier_agents import ask_next_round
 from sluicegate.processors.gate.facts import (
     get_history,
 )
@@ -42,6 +46,7 @@ from sluicegate.processors.gate.state import (
     close_job,
     get_submission_ids,
     hold_job,
+    is_paused_by_gate,
     judged_tags,
     mark_closed,
     save_job,
@@ -79,7 +84,16 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     elif _find_revocation(ctx, intent, job) is not None:
         # It may name a tag that derives from the payload. Holding the job records that reading, and `resume` closes it.
         hold_job(ctx, intent, job, REVOCATION_SCOPE, reading)
-    elif refuse_at_request_limit(ctx, intent, job, reading):
+    elif not refuse_at_request_limit(ctx, intent, job, reading):
+        _gather_inputs(ctx, content, job, reading, Inquiry())
+
+
+def _gather_inputs(ctx: GateContext, content: Content, job: JobEntry, reading: Reading, inquiry: Inquiry) -> None:
+    """Judge a job that was read, unless it must first wait for an answer about other agents."""
+    intent = content.intent
+    if paused := [answer.agent_id for answer in inquiry.answers if answer.is_paused]:
+        hold_job(ctx, intent, job, f"agent:{paused[0]}")
+    elif ask_next_round(ctx, content, job, reading, inquiry):
         return
     elif ctx.control.policy.get_cross_agent_facts(intent.topic):
         request_comparison(ctx, intent, job, reading)  # `resume` continues when the desk has answered
@@ -131,7 +145,10 @@ def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading
 def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> None:
     # The agent is not to blame for what has changed while its job waited: the policy, the time, or a reviewer's edit.
     is_as_submitted = job.submitted_under == ctx.control.policy.snapshot_digest
-    if is_as_submitted and trust.is_policy_violation(ruling.rules):
+    rules, subject = ruling.rules, ruling.computed.subject
+    if subject.earlier_levels:  # nor for the level of another agent, which could otherwise get a workflow demoted
+        rules = [*ctx.control.policy.judge(replace(subject, earlier_levels=())).rules]
+    if is_as_submitted and trust.is_policy_violation(rules):
         trust.record_violation(ctx, "policy_violation", intent.job_id)
     if job.attempt.lost:
         close_job(ctx, intent, job, "denied", ruling.judgement.reason, "policy")
@@ -185,6 +202,7 @@ def _journal_decision(
         terms_hash=intent.terms_hash,
         parents=intent.parents,
         level=computed.level,
+        earlier_agents=job.chain.list_agents(ctx.key),
         observed=None if observed is None else _to_observed(observed),
         features=computed.features,
         break_glass=None if choice.break_glass is None else choice.break_glass.command_id,
@@ -226,6 +244,8 @@ def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     elif pending and pending.cross_agent_answer and pending.policy_digest == policy.snapshot_digest:
         supplied = list_cross_agent_facts(policy, intent.topic, pending.reading, pending.cross_agent_answer)
         decide_on_reading(ctx, intent, job, pending.reading, supplied)
+    elif pending and pending.inquiry and pending.policy_digest == policy.snapshot_digest:
+        _gather_inputs(ctx, content, job, pending.reading, pending.inquiry)
     elif not approval.is_complete:
         decide(ctx, content, job)
     elif (
@@ -268,12 +288,12 @@ def find_paused_scope(ctx: GateContext, intent: Intent, job: JobEntry) -> str | 
     """
     if ctx.control.has_waiting_withdrawal(intent.job_id):
         return CANCELLATION_SCOPE
-    if (offset := ctx.state.paused_at_offset) is not None:
-        if not ctx.control.state.is_resumed_after(intent.agent_id, offset):
-            return f"agent:{intent.agent_id}"
-        ctx.state.paused_at_offset = None
+    if is_paused_by_gate(ctx):
+        return f"agent:{intent.agent_id}"
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
-    return ctx.control.state.find_pause(intent.agent_id, intent.topic, tags, intent.job_id)
+    return ctx.control.state.find_pause(
+        intent.agent_id, intent.topic, tags, intent.job_id, job.chain.list_agent_ids(ctx.key)
+    )
 
 
 def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
@@ -281,6 +301,9 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     if ctx.control.policy.get_agent(intent.agent_id) is None:
         # Judging it again would treat the agent as one of the class `default`, which may be allowed more than it was.
         close_job(ctx, intent, job, "withdrawn", "its agent was removed from the policy", "gate")
+        return True
+    if any(ctx.control.policy.get_agent(ancestor.agent_id) is None for ancestor in job.chain.ancestors):
+        close_job(ctx, intent, job, "withdrawn", "an agent that has handed it on was removed from the policy", "gate")
         return True
     if close_if_records_lost(ctx, intent, job):  # another gate may have listed it while it was held
         return True
@@ -294,4 +317,6 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
 
 def _find_revocation(ctx: GateContext, intent: Intent, job: JobEntry) -> Revocation | None:
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
-    return ctx.control.state.find_revocation(job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id)
+    return ctx.control.state.find_revocation(
+        job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id, job.chain.list_agent_ids(ctx.key)
+    )

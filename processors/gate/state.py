@@ -25,6 +25,7 @@ from sluicegate.policies.rules.windows import COUNT, parse_window, remove_from_w
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
+from sluicegate.processors.base.chains import NO_CHAIN, Chain, Inquiry
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
 from sluicegate.schemas.end_users import NO_USER, EndUser, copy_user, get_user
 from sluicegate.schemas.errors import InvariantBroken
@@ -186,6 +187,8 @@ class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
     seq: int
     """The sequence number of the event that asked for the input. An answer must name it."""
     cross_agent_answer: CrossAgentAnswer | None = None
+    inquiry: Inquiry | None = None
+    """The questions about the agents that have handed the job on, if the job waits for those."""
 
 
 class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -344,6 +347,9 @@ class _KeptWhenClosed(msgspec.Struct, kw_only=True, omit_defaults=True):
     outcome: JobOutcome | None = None
     user: EndUser | None = None
     """None instead of `NO_USER`, which would take room in every entry."""
+    conversation: str | None = msgspec.field(default=None, name="in")
+    chain: Chain = NO_CHAIN
+    """With ``user`` and ``conversation``, what a later job inherits if it names this job as a parent."""
     forget_at_ms: int = 0
     review: LaterReview = msgspec.field(default_factory=LaterReview)
 
@@ -383,6 +389,7 @@ def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntr
         phase="held",
         job_hash=intent.job_hash,
         user=get_user(intent) if intent.on_behalf_of else None,
+        conversation=intent.correlation_id,
         submission_seq=submission_seq,
         control_offset=ctx.control.offset,
         submitted_under="" if is_policy_newer else ctx.control.policy.snapshot_digest,
@@ -479,6 +486,14 @@ def to_canonical_json(constraints: dict[str, Any]) -> str:
 def judged_tags(ctx: GateContext, intent: Intent) -> list[str]:
     """Return the tags of an intent under the active policy."""
     return list(subject.merge_tags(ctx.control.policy.get_action(intent.topic), intent.risk_tags))
+
+
+def is_paused_by_gate(ctx: GateContext) -> bool:
+    """Return whether the gate itself has paused the current agent, and no operator has resumed it since."""
+    offset = ctx.state.paused_at_offset
+    if offset is not None and ctx.control.state.is_resumed_after(ctx.key, offset):
+        ctx.state.paused_at_offset = None
+    return ctx.state.paused_at_offset is not None
 
 
 def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, reading: Reading | None = None) -> None:

@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from sluicegate.processors.base.chains import NO_ANSWER_REASON
 from sluicegate.processors.base.context import (
     DEFAULT_DESK,
     ENTRY_RETENTION_MS,
@@ -35,6 +36,7 @@ from sluicegate.processors.gate import (
     conversation_grants,
     conversations,
     cross_agent,
+    earlier_agents,
     identical_calls,
     permit_store,
     permits,
@@ -89,6 +91,7 @@ from sluicegate.schemas.events import (
     AttemptReopened,
     Basis,
     BreachRecorded,
+    ChainAnswer,
     ComparisonAnswered,
     Confirmation,
     ConversationEnded,
@@ -106,6 +109,7 @@ from sluicegate.schemas.events import (
     Question,
     ReadingEvent,
     Reinstatement,
+    Relayed,
     Reopened,
     RequestKind,
     RequestTitle,
@@ -158,6 +162,8 @@ def is_urgent(event: Event | None) -> bool:
     """Return whether an input may overtake an agent's intents. An approval must not overtake a cancellation."""
     if isinstance(event, Resolution):
         return event.outcome != "approved" or event.origin != "gate" or event.kind in _NON_BLOCKING_HANDLERS
+    if isinstance(event, Relayed):  # a question must not overtake the intent that it is about
+        return event.denial is not None or (event.question is not None and not event.question.parents)
     return isinstance(event, (Incident, PermitCommandForwarded, CorrectionForwarded, Question))
 
 
@@ -200,7 +206,7 @@ def on_intent(ctx: GateContext, intent: Intent) -> None:
         return
     unreported.check_missing_reports(ctx, intent)
     job = create_job(ctx, intent, ctx.state.seq + 1)
-    job.intent = ctx.record.value
+    job.intent, job.chain = ctx.record.value, earlier_agents.start_chain(ctx, intent)
     # A job arrives when its intent is written, however long that intent has waited for the gate since.
     for command in (ctx.control.state.loss, *ctx.control.state.revocations):
         if command is not None and ctx.record.timestamp_ms < command.appended_at_ms:
@@ -390,6 +396,33 @@ def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
             release_amounts(ctx, event.job_id, Counted(desk_shares=event.counted), job.outcome)
         return
     resume(ctx, decode_intent(ctx, job), job)
+
+
+def on_relayed(ctx: GateContext, event: Relayed) -> None:
+    """Handle a message about work that this agent has handed on, or that was handed to it."""
+    if event.question is not None:
+        earlier_agents.answer_question(ctx, event, event.question)
+    elif event.answer is not None:
+        _on_chain_answer(ctx, event.job_id, event.answer)
+    elif (change := event.denial) is not None:
+        ctx.note("chain", f"people have decided a job of `{event.agent_id}`", None, ctx.key)
+        identical_calls.apply_change(ctx, change)
+        if change.denied is not None:
+            starter = change.starter
+            permits.end_in_conversation(ctx, starter.correlation_id, get_user(starter), change.denied.by, None)
+
+
+def _on_chain_answer(ctx: GateContext, job_id: str, answer: ChainAnswer) -> None:
+    job = load_job(ctx, job_id)
+    inquiry = None if job is None or job.pending is None else job.pending.inquiry
+    if job is None or inquiry is None or not inquiry.accept(answer):
+        ctx.note("chain", "nothing waits for this answer", job_id, ctx.key)
+    elif inquiry.awaited:
+        ctx.note("chain", "more answers are needed", job_id, ctx.key)
+        save_job(ctx, job_id, job)
+    else:
+        job.chain = inquiry.extend(job.chain)
+        resume(ctx, decode_intent(ctx, job), job)
 
 
 _NON_BLOCKING_HANDLERS: Final[dict[RequestKind, Callable[[GateContext, Resolution], None]]] = {
@@ -612,6 +645,8 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
         ctx.set_timer(timer_name(job_id), job.hold_until_ms)
     elif job.phase == "confirming":
         end_unconfirmed(ctx, decode_intent(ctx, job), job, is_withdrawn=False)
+    elif job.pending is not None:
+        close_job(ctx, decode_intent(ctx, job), job, "expired", NO_ANSWER_REASON, "gate")
     else:
         resume(ctx, decode_intent(ctx, job), job)
 
@@ -637,6 +672,7 @@ HANDLERS: Final[Handlers[GateState]] = {
     (RESOLUTIONS, Question): on_question,
     (RESOLUTIONS, Resolution): on_resolution,
     (RESOLUTIONS, ComparisonAnswered): on_compared,
+    (RESOLUTIONS, Relayed): on_relayed,
     (RESULTS, Result): on_result,
     (RESULTS, AttemptEnded): on_attempt_ended,
     (RESULTS, Quarantined): on_breach,

@@ -63,7 +63,11 @@ def on_unprocessable(ctx: GateContext, event: ev.Event | None, code: str, messag
         is_genuine = checked.code is None and signer is not None and signer.kind in ("operator", "monitor")
     else:
         is_genuine = ctx.check_service_signature() is None
-    if is_genuine and code != MALFORMED and not isinstance(event, _ONLY_ASKING):
+    if isinstance(event, ev.Relayed):
+        # A job that gets no answer expires. A denial is about another agent's job, but restricts this agent.
+        if is_genuine and event.denial is not None:
+            _stop_granting(ctx, None)
+    elif is_genuine and code != MALFORMED and not isinstance(event, _ONLY_ASKING):
         _stop_granting(ctx, event)
 
 

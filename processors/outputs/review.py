@@ -19,8 +19,8 @@ import msgspec
 
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.people.requests import RequestedAction
+from sluicegate.processors.base.chains import build_chain
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED, get_decider
-from sluicegate.processors.base.replies import get_run_owners
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.outputs.content_review import (
     RELEASE_REDACTED,
@@ -41,6 +41,7 @@ from sluicegate.processors.outputs.state import (
 )
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import (
+    Ancestor,
     ApprovalRequest,
     Output,
     Quarantined,
@@ -233,7 +234,9 @@ def _build_request(
         attempt=event.attempt,
         run_id=attempt.run_id,
         correlation_id=attempt.correlation_id,
-        excluded=get_run_owners(ctx, attempt.began_by),
+        chain=build_chain(
+            (Ancestor(agent_id=one.agent_id, is_verified=one.is_verified) for one in attempt.earlier_agents), ()
+        ),
         raw=raw,
         redaction_details=held.redacted_details,
         output_hash=held.output_hash,

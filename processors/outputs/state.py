@@ -21,6 +21,7 @@ from sluicegate.processors.base.context import ENTRY_RETENTION_MS, ProcessorStat
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     Breached,
+    EarlierAgent,
     Ended,
     Granted,
     GrantRefused,
@@ -84,7 +85,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     """If the agent runs the job itself, the time it has from the start to its report. For a worker's job, 0."""
     run_id: str | None = None
     correlation_id: str | None = None
-    began_by: str | None = None
+    earlier_agents: list[EarlierAgent] = []
     start_by_ms: int
     granted_at_ms: int = 0
     granted_under: int = 0

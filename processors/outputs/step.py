@@ -170,7 +170,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         title=event.title,
         run_id=event.run_id,
         correlation_id=event.correlation_id,
-        began_by=event.began_by,
+        earlier_agents=event.earlier_agents,
         start_by_ms=event.start_by_ms,
         granted_at_ms=event.at_ms,
         granted_under=event.control_offset,
@@ -288,8 +288,12 @@ def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None
         _end_without_output(ctx, event, attempt, "revoked", f"`{revocation.by}` revoked `{revocation.scope}`")
 
 
+def _list_earlier_ids(attempt: Attempt) -> list[str]:
+    return [agent.agent_id for agent in attempt.earlier_agents]
+
+
 def _find_revocation(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt) -> Revocation | None:
-    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id)
+    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id, _list_earlier_ids(attempt))
     return ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
 
 
@@ -353,7 +357,12 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
     elif isinstance(event, Progressed):
         attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
         ctx.put(entry_name(event.job_id), attempt)
-        ctx.journal(AttemptRenewed, **get_attempt_ids(event, attempt), worker_id=event.worker_id)
+        ctx.journal(
+            AttemptRenewed,
+            **get_attempt_ids(event, attempt),
+            worker_id=event.worker_id,
+            earlier_agent_ids=_list_earlier_ids(attempt),
+        )
     elif isinstance(event, Ended):
         if event.outcome in ("lapsed", "overran"):
             _end_without_output(ctx, event, attempt, "lapsed" if event.outcome == "lapsed" else "overran", event.detail)
@@ -429,7 +438,13 @@ def _start_attempt(ctx: OutputsContext, event: WorkerEvent | Granted, attempt: A
     attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
     _track_lease(ctx, event.job_id, attempt)
     is_assumed = not isinstance(event, (Started, Granted))
-    ctx.journal(AttemptStarted, **get_attempt_ids(event, attempt), worker_id=worker_id, is_assumed=is_assumed)
+    ctx.journal(
+        AttemptStarted,
+        **get_attempt_ids(event, attempt),
+        worker_id=worker_id,
+        is_assumed=is_assumed,
+        earlier_agent_ids=_list_earlier_ids(attempt),
+    )
 
 
 def _check_grant_at_start(

@@ -32,13 +32,14 @@ from msgspec.structs import replace
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.suggestions.history import PastJob
+from sluicegate.processors.base.chains import Chain
 from sluicegate.processors.base.context import PAYLOAD_ERASED, decode_key
 from sluicegate.processors.gate import identical_calls, permit_store, permits
 from sluicegate.processors.gate.facts import (
     MARKS_RETENTION_MS,
     PROFILE_RETENTION_MS,
 )
-from sluicegate.processors.gate.judge import Ruling, add_requested_approval, is_only_observed
+from sluicegate.processors.gate.judge import UNKNOWN_PARENT, Ruling, add_requested_approval, is_only_observed
 from sluicegate.processors.gate.read import Content, Unreadable, open_content
 from sluicegate.processors.gate.state import (
     NOT_RUN,
@@ -65,6 +66,7 @@ from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
+    Ancestor,
     Cause,
     Closed,
     Command,
@@ -362,7 +364,8 @@ class LogReplay:
         job.decision, job.has_other_policy = event, event.policy_digest != policy.snapshot_digest
         content, reading, effects = _read_again(gate, intent, event)
         # No policy changes what a reviewer has denied, so the log says whether such a denial ends this job.
-        was_denied_before = event.rules == [identical_calls.DENIED_BEFORE]
+        was_denied_before = event.rules in ([identical_calls.DENIED_BEFORE], [identical_calls.DENIED_FOR_ANCESTOR])
+        job.entry.chain = self._rebuild_chain(policy, event)
         job.entry.call_hash = reading.call_hash
         if identical_calls.is_denied_at_once(gate, intent, job.entry):
             job.entry.call_hash, reading = "", replace(reading, call_hash="")
@@ -422,6 +425,16 @@ class LogReplay:
             return self._override.level
         changed_ms = self._log.level_changed_ms.get(event.agent_id)
         return None if changed_ms is None or changed_ms > event.at_ms else event.level
+
+    def _rebuild_chain(self, policy: CompiledPolicy, event: Decision) -> Chain:
+        """Return the earlier agents of a decision. One whose level had not changed gets that of the tried policy."""
+        levels = {}
+        for agent in event.earlier_agents:
+            has_changed = self._log.level_changed_ms.get(agent.agent_id, event.at_ms + 1) <= event.at_ms
+            initial = policy.get_initial_level(agent.agent_id, policy.get_domain(event.topic))
+            levels[agent.agent_id] = agent.level if has_changed else initial
+        fault = next((rule.reason for rule in event.rules if rule.key == UNKNOWN_PARENT.key), None)
+        return Chain(tuple(Ancestor(agent_id=agent_id) for agent_id in levels), levels=levels, fault=fault)
 
     def _add_review_outcomes(self, event: Decision, entry: JudgedIntent) -> None:
         if event.request_id is not None:

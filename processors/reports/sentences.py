@@ -117,6 +117,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.state:: the same action is @}}"
     "{same.job_id:, job @}{same.agent_id: of @}",
+    ev.Relay: "the desk gets a message for {to_key} about work that was handed to {agent_id}{job_id:, job @}",
+    ev.Relayed: "{to_key} gets a message about work that was handed to {agent_id}{job_id:, job @}",
     ev.ActionEnded: f"the desk learns that {JOB} ended: {{outcome}}",
     # the desk
     ev.Handling: "a reviewer asks the desk to {action} request {request_id}{to:, to @}{until_ms:, until @}{note:: @}",

@@ -282,7 +282,7 @@ class _Selection:
                 yield from self._find(f"command/{command.command_id}")
 
     def _add_policy_parts(self, agent_id: str) -> None:
-        """For each policy that is in parts, add its rules and the part with the agent's entry.
+        """For each policy that is in parts, add its rules and the parts with the job's agent and the earlier agents.
 
         If a policy does not list the agent, only all of its parts can show that.
         """
@@ -291,12 +291,16 @@ class _Selection:
         positions = {digest: self._find_first(f"snapshot/{digest}", 1) for digest in digests}
         self._add(position for digest_positions in positions.values() for position in digest_positions)
         parts = [event for event in self._list(ev.SnapshotPublished) if event.digest in digests]
-        # Parts are canonical JSON, and an id needs no escapes. A quotation of this text would have escaped quotes.
-        with_agent = {part.digest for part in parts if f'"id":"{agent_id}",' in part.documents}
         needed = {manifest.rules for manifest in manifests}
-        for manifest in manifests:
-            if not agent_id.startswith(WORKFLOW) or agent_id in manifest.workflows:
-                needed |= with_agent.intersection(manifest.agents) or set(manifest.agents)
+        for name in {
+            agent_id,
+            *(one.agent_id for decision in self._list(ev.Decision) for one in decision.earlier_agents),
+        }:
+            # Parts are canonical JSON, and an id needs no escapes. A quotation of this text would have escaped quotes.
+            with_agent = {part.digest for part in parts if f'"id":"{name}",' in part.documents}
+            for manifest in manifests:
+                if not name.startswith(WORKFLOW) or name in manifest.workflows:
+                    needed |= with_agent.intersection(manifest.agents) or set(manifest.agents)
         for digest in digests - needed:
             for position in positions[digest]:
                 self.found.pop(position, None)

@@ -47,6 +47,7 @@ from sluicegate.schemas.events import (
     ProbeDrawn,
     Quarantined,
     ReadingEvent,
+    Relay,
     Result,
     SecondReviewDrawn,
 )
@@ -242,6 +243,7 @@ class Replayer:
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
         """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
+        self._asked_hashes: DiskDict[tuple[str, int, str], str] = DiskDict(tuple[str, int, str], str)
 
     @cached_property
     def _draws(self) -> DiskDict[tuple[Position, bool], RecordedDraw]:
@@ -310,7 +312,13 @@ class Replayer:
                     self._intents.setdefault((event.job_id, get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
+            elif isinstance(event, Relay) and event.question is not None and record.topic == REQUESTS and event.job_id:
+                self._asked_hashes[event.agent_id, event.question.seq, event.to_key] = event.question.call_hash
         self._indexed = True
+
+    def _get_asked_hash(self, question: tuple[str, int, str]) -> str:
+        self._build_index()
+        return self._asked_hashes.get(question) or ""
 
     def run(
         self, step: ProcessorStep, store: Store, source: Record, control: Control, group: EventGroup
@@ -327,6 +335,7 @@ class Replayer:
         replay = ReplayControl(
             control, step.processor.name, events, lambda is_probe: self._draws.get((get_position(source), is_probe))
         )
+        replay.get_asked_hash = self._get_asked_hash
         if self._probes.is_timer(source):
             return self._run_probe_timer(step, store, source, replay)
 

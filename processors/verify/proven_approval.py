@@ -44,7 +44,7 @@ from sluicegate.processors.base.control import Control, load_snapshot_terms
 from sluicegate.processors.gate.identical_calls import list_denials
 from sluicegate.processors.gate.permit_store import StoredPermit
 from sluicegate.processors.gate.permits import compute_share, covers_user
-from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, resolve_terms
+from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, get_workflow_ask, resolve_terms
 from sluicegate.processors.tree.proof import RECORDS_MAX
 from sluicegate.processors.verify.local_time import list_possible_zones
 from sluicegate.processors.verify.proven_model import find_approving_answer, find_sign_off
@@ -708,6 +708,8 @@ def _find_request_fault(
         return "has other rules than its decision"
     requested = RequestedAction.from_subject(judged.subject)
     rules = [known_rules[key] for key in request_keys]
+    if (ask := get_workflow_ask(intent, rules)) is not None and request.separate_step != ask.separate_step:
+        return "accepts the approvers of other steps of its run"
     is_routine = not decision.errors and not list_denials(request.identical_calls)
     terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=is_routine)
     if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):

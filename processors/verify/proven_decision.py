@@ -29,7 +29,7 @@ from sluicegate.policies.snapshot.subject import (
     merge_tags,
 )
 from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
-from sluicegate.processors.gate.judge import add_requested_approval
+from sluicegate.processors.gate.judge import UNKNOWN_PARENT, add_requested_approval
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
 from sluicegate.schemas.end_users import get_user
@@ -84,6 +84,7 @@ def recompute_decision(
     # A window that the decision has not recorded gets the value that it has for an agent's first job.
     first_values = {window.name: compute_first_window_value(window.fact, facts) for window in windows}
     subject = _build_subject(policy, intent, decision, first_values | facts, payload)
+    subject = policy.bind_to_earlier(subject, decision.earlier_agents)
     if not _policy_gives_decision(policy, texts, intent, decision, subject):
         return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
     reading = decision.reading
@@ -164,13 +165,21 @@ def is_denied_before(decision: Decision) -> bool:
     return _identify(decision.rules) == _identify([DENIED_BEFORE])
 
 
+def has_unknown_parent(decision: Decision) -> bool:
+    """Return whether a decision says that the job's parents could not be followed."""
+    return _identify(decision.rules) == _identify([UNKNOWN_PARENT])
+
+
 def _policy_gives_decision(
     policy: CompiledPolicy, texts: Collection[str], intent: Intent, decision: Decision, subject: Subject
 ) -> bool:
     """Return whether the policy gives the recorded decision, rules, reason and constraints for ``subject``."""
     if is_denied_before(decision):
         # The earlier denial belongs to another job, so this job's proof does not have it. `verify` checks it.
-        return decision.decision == "DENY" and bool(intent.correlation_id) and intent.ask is None
+        may_have_conversation = bool(intent.correlation_id or intent.parents or intent.ancestors)
+        return decision.decision == "DENY" and may_have_conversation and intent.ask is None
+    if has_unknown_parent(decision):
+        return decision.decision == "DENY" and bool(intent.parents or intent.ancestors)
     judgement, rules = add_requested_approval(intent, policy.judge(subject))
     expected = judgement.decision
     if expected == "ALLOW" and decision.constraints != "{}":  # An earlier approval has added its constraints.

@@ -33,7 +33,13 @@ from sluicegate.processors.verify.proven_approval import (
     list_delegations,
     may_stand_in,
 )
-from sluicegate.processors.verify.proven_decision import is_denied_before, is_within, recompute_decision
+from sluicegate.processors.verify.proven_chain import find_chain_fault
+from sluicegate.processors.verify.proven_decision import (
+    has_unknown_parent,
+    is_denied_before,
+    is_within,
+    recompute_decision,
+)
 from sluicegate.processors.verify.proven_model import find_answer_fault
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
@@ -259,6 +265,8 @@ class JobChecker:
             self._fail(f"{name} names a request, a user, a permit or emergency access that it cannot have")
         elif decision.submitted_hash and edit is None:
             self._fail(f"{name} is about an edited payload, and no reviewer has edited it")
+        elif fault := find_chain_fault(self._records, control.policy, intent, decision):
+            self._fail(f"{name} {fault}")
         else:
             snapshot = self._records.snapshots[decision.policy_digest]
             texts = collect_policy_texts(snapshot.documents, snapshot.parts)
@@ -272,6 +280,10 @@ class JobChecker:
             if is_denied_before(decision):
                 self._report.not_proven.append(
                     f"that a reviewer had denied an identical call, which is the reason for {name}; `verify` shows that"
+                )
+            elif has_unknown_parent(decision):
+                self._report.not_proven.append(
+                    f"that a parent was unknown, which is the reason for {name}; `verify` shows that"
                 )
             elif decision.job_hash in self._payloads:
                 self._report.checked.append(f"{follows} and the payload and the other recorded facts")
@@ -462,6 +474,9 @@ class JobChecker:
             return
         if (granted.topic, granted.pool) != (decision.topic, decision.pool):
             self._fail(f"{name} for another topic or pool than its decision")
+            return
+        if granted.earlier_agents != decision.earlier_agents:
+            self._fail(f"{name} without the earlier agents of its decision")
             return
         reason = self._approvals.find_grant_reason(decision, granted)
         if reason is None:

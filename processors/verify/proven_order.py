@@ -95,6 +95,7 @@ class _Submission:
         self._request_id: str | None = None
         self._decision: ev.Decision | None = None
         self._granted: ev.Granted | None = None
+        self._awaits_answer = False
         self._is_lost = False
         """Whether a worker was lost. Then the job may have taken effect, and every other end is `unknown`."""
         self._is_overdue = False
@@ -122,12 +123,12 @@ class _Submission:
         if self.phase not in ("new", "closed") and getattr(events[0], "by", None) == BY_FAILSAFE:
             return self._accept_close(events, "unknown" if self.phase == "granted" else "withdrawn")
         match self.phase, cause:
-            case ("new", ev.Intent()) | ("held", ev.TimerFired() | ev.ComparisonAnswered()):
+            case "held" | "confirming", ev.TimerFired() if self.phase == "confirming" or self._awaits_answer:
+                return self._accept_close(events, "expired", "gate")
+            case ("new", ev.Intent()) | ("held", ev.TimerFired() | ev.ComparisonAnswered() | ev.Relayed()):
                 return self._accept_progress(events)
             case "held" | "confirming", ev.Withdrawal():
                 return self._accept_close(events, "withdrawn", f"agent/{events[0].agent_id}")
-            case "confirming", ev.TimerFired():
-                return self._accept_close(events, "expired", "gate")
             case _, ev.Confirmation() as confirmation:
                 return self._accept_confirmation(confirmation, events)
             case "asked", ev.Resolution() as resolution if resolution.request_id == self._request_id:
@@ -209,7 +210,7 @@ class _Submission:
         """Accept what the gate can write about a job that is free to go on: a hold, a decision, a grant or an end."""
         match events:
             case [ev.Held() | ev.Compared()]:
-                self.phase = "held"
+                self.phase, self._awaits_answer = "held", isinstance(events[0], ev.Compared)
             case [ev.Decision() as decision, *rest] if decision.after_lost_attempt == self._is_lost:
                 return self._accept_decision(decision, rest)
             case [ev.Granted() as granted]:

@@ -73,6 +73,7 @@ class RecordedAnswers(RecordedReading):
             RunStateMachine: self._make_state_machine,
             effects.build_intent_parts: self._build_parts,
             effects.seal_request_payload: self._get_shown_payload,
+            effects.list_unlocked: self._list_unlocked,
             effects.seal_run_output: self._get_output,
         }
 
@@ -172,6 +173,13 @@ class RecordedAnswers(RecordedReading):
             if event.step == step_name and reason.startswith(effects.INPUT_ERROR_PREFIX):
                 raise ExpressionError(reason.removeprefix(effects.INPUT_ERROR_PREFIX))
         raise ExpressionError(ERASED_REASON)
+
+    def _list_unlocked(self, now: LoadedRun, step: Step, ask: ev.Ask, carrier_id: str) -> list[ev.UnlockedAction]:
+        """Return the recorded people of the unlocked actions, because they can depend on erased values."""
+        intent = self._intents.get((carrier_id, now.ctx.at_ms))
+        recorded = self._requests.get(carrier_id) if intent is None else intent.ask
+        self.used_recorded = True
+        return effects.list_unlocked(now, step, ask, carrier_id) if recorded is None else recorded.unlocks
 
     def _get_shown_payload(
         self, now: LoadedRun, step: str, agent_id: str, topic: str, request: str

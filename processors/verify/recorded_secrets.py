@@ -104,7 +104,9 @@ class ReplayControl(Control):
                 eligibility.match_aliases: self._match_aliases,
                 logins.can_open_names: self._can_open_names,
             }
-        self.substitutes = {**self.substitutes, read.hash_call: self._hash_call}
+        self.substitutes = {**self.substitutes, read.hash_call: self._hash_call, read.hash_call_as: self._hash_call_as}
+        self.get_asked_hash: Callable[[tuple[str, int, str]], str] = lambda _: ""
+        """Returns the `call_hash` in a recorded question, given the asking agent, its `seq` and the earlier agent."""
         self.accepts_signature = False
         """Whether the input's signature is assumed valid, because the bytes that it covers were removed."""
 
@@ -206,6 +208,14 @@ class ReplayControl(Control):
             self.assumed.add("call_hash")
             return RecordedReading(self._events).call_hash
         return read.hash_call(ctx, content)
+
+    def _hash_call_as(self, ctx: GateContext, content: read.Content, agent_id: str) -> str:
+        """As `_hash_call`, for the question to an earlier agent."""
+        if not self._masters:
+            self.assumed.add("call_hash")
+        elif content.payload is not ERASED_PAYLOAD:
+            return read.hash_call_as(ctx, content, agent_id)
+        return self.get_asked_hash((ctx.key, ctx.state.seq, agent_id))
 
     def _match_aliases(self, ctx: DeskContext, person: str, matches: Callable[[str], bool]) -> bool:
         if person not in ctx.control.desk.accounts:

@@ -21,19 +21,24 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError, Step
-from sluicegate.policies.people.requests import RequestedAction, RuleSettings, make_ask_rule, settings_from_ask
+from sluicegate.policies.people.requests import make_ask_rule
+from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
+from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
+from sluicegate.processors.base.chains import Chain
 from sluicegate.processors.base.context import ERASED_REASON
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
 from sluicegate.processors.workflows.state import CLEANUP_TIMER, LoadedRun, StepResult, result_name
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
+    Ancestor,
     Ask,
     Intent,
     RunEnded,
     Sealed,
     StepChanged,
-    TimeoutAction,
+    UnlockedAction,
     Withdrawal,
 )
 from sluicegate.schemas.ids import WORKFLOW, derive_id
@@ -46,8 +51,6 @@ if TYPE_CHECKING:
 
 CONTEXT_BYTES_MAX: Final = 100_000
 """If the context for reviewers is larger than this, its large values are left out."""
-LAYER: Final = "workflow"
-"""The layer of the rule in a run's own approval request."""
 ENGINE_VERSION: Final = "1"
 LOST_RECORDS_WARNING: Final = "the log has lost records, so this run may have gone further than it shows; check by hand"
 INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
@@ -160,11 +163,11 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         run_id=ctx.key,
         on_behalf_of=loaded.start.on_behalf_of,
         user_source=loaded.start.user_source,
-        ask=None if approval is None else _build_ask(approval, step.retry.attempts),
+        ask=None if approval is None else _build_ask(loaded, approval, job_id, step.retry.attempts),
         correlation_id=loaded.start.correlation_id,
         tenant=ctx.control.tenant,
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
-        began_by=loaded.start.agent_id,
+        ancestors=[*_get_chain(loaded, step).ancestors],
     )
     if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
@@ -210,12 +213,34 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
         raise ExpressionError(ERASED_REASON) from None
 
 
-def _build_ask(approval: Step, attempts: int = 1) -> Ask:
-    """Build the approval that the gate asks people for. It covers all attempts of the action."""
-    on_timeout: TimeoutAction = "escalate" if approval.on_timeout == "escalate" else "deny"
-    timeout_sec = None if approval.timeout_sec is None else max(1, int(approval.timeout_sec))
-    reason = approval.reason if attempts == 1 else f"{approval.reason} (up to {attempts} attempts if it fails)"
-    return Ask(reason=reason, timeout_sec=timeout_sec, on_timeout=on_timeout, approvals=approval.approvals)
+def _get_chain(loaded: LoadedRun, step: Step | None) -> Chain:
+    """Return who has handed a step on: the run's starter, the workflows around the step, and the trigger's parents."""
+    start = loaded.start
+    verified = [
+        Ancestor(agent_id=start.agent_id, is_verified=True, correlation_id=start.correlation_id, **copy_user(start))
+    ]
+    while step is not None and step.parent is not None:
+        step = loaded.definition.steps[step.parent]
+        verified.append(Ancestor(agent_id=WORKFLOW + step.workflow, is_verified=True))
+    return Chain((*verified, *start.ancestors))
+
+
+def _build_ask(loaded: LoadedRun, step: Step | None, carrier_id: str, attempts: int = 1) -> Ask:
+    """Return the terms on which people are asked about a step, in the job or request with the id ``carrier_id``."""
+    ask = Ask(reason="", on_timeout="deny")
+    if step is None:  # whether the whole run may take longer
+        return ask
+    if not step.topic:
+        ask = build_ask(loaded.definition, step, attempts)
+    ask.unlocks = loaded.ctx.control.read_sealed(list_unlocked, loaded, step, ask, carrier_id)
+    return ask
+
+
+def list_unlocked(loaded: LoadedRun, step: Step, ask: Ask, carrier_id: str) -> list[UnlockedAction]:
+    """Return the people of each action that an answer about a step unlocks. `verify` needs ``carrier_id``."""
+    steps, run, policy = loaded.definition.steps, loaded.run, loaded.ctx.control.policy
+    waiting = (steps[name] for name in find_unlocked_actions(steps, step.name) if run.steps[name].phase == "waiting")
+    return [describe_unlocked(policy, ask, action, loaded.values.predict_payload(run, action)) for action in waiting]
 
 
 def _get_parent_jobs(loaded: LoadedRun) -> list[str]:
@@ -283,12 +308,8 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
         machine.resolved(ask.step, ask.attempt, "failed", ERASED_REASON)  # reviewers could not read the request
         return
     rule = make_ask_rule(LAYER, ask.step or "run", ask.reason, topic)
-    action = policy.get_action(topic)
-    subject = RequestedAction(agent_id, topic, frozenset(), {})
-    terms = policy.requests.resolve_settings(
-        [rule], action, subject, timeout_may_approve=False, layer_settings={LAYER: _get_step_terms(step)}
-    )
-    run_owner = ctx.control.get_agent_owner(loaded.start.agent_id)
+    step_ask = _build_ask(loaded, step, request_id)
+    terms = resolve_step_terms(policy, agent_id, topic, rule, step_ask)
     request = build_request(
         ctx,
         terms.timeout_sec or ctx.control.settings.request_timeout_sec,
@@ -298,7 +319,9 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
         tier=terms.tier,
         job_id=request_id,
         agent_id=agent_id,
-        excluded=[] if run_owner is None else [run_owner],
+        chain=_get_chain(loaded, step),
+        unlocks=step_ask.unlocks,
+        separate_step=step_ask.separate_step,
         agent_version=ENGINE_VERSION,
         topic=topic,
         payload=payload,
@@ -327,13 +350,6 @@ def seal_request_payload(
     salt = control.agent_key(agent_id).salt(request_id)
     key_id = _build_key_id(loaded, agent_id, request_id)
     return control.keys.seal(content, salt, key_id, request_id), job_hash(content, topic, agent_id, [], salt)
-
-
-def _get_step_terms(step: Step | None) -> RuleSettings:
-    """Return a step's own terms for its approval request. A request about an action or the whole run has none."""
-    if step is None or step.topic:
-        return RuleSettings(on_timeout="deny")
-    return settings_from_ask(_build_ask(step), by_policy=True)
 
 
 def _get_run_output(loaded: LoadedRun) -> Sealed | None:

@@ -21,7 +21,7 @@ from sluicegate.policies.workflows.results import RunValues
 from sluicegate.policies.workflows.run import Run
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorState, StepContext
 from sluicegate.schemas.errors import BadPayload, InvariantBroken, KeyErased, SealingError
-from sluicegate.schemas.events import UserSource
+from sluicegate.schemas.events import Ancestor, UserSource
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import Sealed
@@ -55,6 +55,8 @@ class RunStart(msgspec.Struct, kw_only=True):
     on_behalf_of: str | None = None
     user_source: UserSource = "agent"
     correlation_id: str | None = None
+    ancestors: tuple[Ancestor, ...] = ()
+    """What the parents of its trigger have led to."""
 
 
 class StepResult(msgspec.Struct):

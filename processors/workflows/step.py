@@ -25,6 +25,7 @@ from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError
 from sluicegate.policies.workflows.library import load_definition
 from sluicegate.policies.workflows.run import StepOutcome, TimerKind, new_run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
+from sluicegate.processors.base.chains import NO_ANSWER_REASON, Inquiry, build_chain
 from sluicegate.processors.base.context import (
     BUG_CODES,
     ENTRY_RETENTION_MS,
@@ -36,6 +37,7 @@ from sluicegate.processors.base.context import (
 )
 from sluicegate.processors.gate.limits import check_envelope
 from sluicegate.processors.workflows.effects import apply_effects
+from sluicegate.processors.workflows.parents import PARENTS_TIMER, PENDING_ENTRY, PendingTrigger, ask_about_parents
 from sluicegate.processors.workflows.state import (
     CLEANUP_TIMER,
     RUN_ENTRY,
@@ -52,12 +54,14 @@ from sluicegate.processors.workflows.state import (
 )
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import (
+    Ancestor,
     AttemptEnded,
     Closed,
     Decision,
     Event,
     Granted,
     Refused,
+    Relayed,
     Resolution,
     Result,
     RunChanged,
@@ -96,10 +100,62 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
     if loaded is not None and loaded.start.trigger == event.payload and get_user(loaded.start) == get_user(event):
         ctx.note("trigger", "repeated: the run has already begun")
         return
-    if ctx.state.begun:
+    pending = ctx.get(PENDING_ENTRY, PendingTrigger)
+    if pending is not None and pending.trigger == event:
+        ctx.note("trigger", "repeated: its parents are being looked up")
+        return
+    if ctx.state.begun or pending is not None:
         message = f"run id `{event.run_id}` was already used; use a new id"
         _refuse(ctx, event, "id_reused", message)
         return
+    if event.parents:
+        _follow_parents(ctx, PendingTrigger(event, build_chain((), event.parents), Inquiry()))
+    else:
+        _begin_run(ctx, event, ())
+
+
+def _follow_parents(ctx: RunContext, pending: PendingTrigger) -> None:
+    """Ask about the parents that are still unknown, or else begin the run."""
+    parents_by_agent = pending.inquiry.plan_round(ctx.control.policy, pending.chain)
+    if isinstance(parents_by_agent, str):
+        _drop_trigger(ctx, pending, "unknown_parent", parents_by_agent)
+    elif parents_by_agent:
+        ask_about_parents(ctx, pending, parents_by_agent)
+    elif (fault := _check_trigger(ctx, pending.trigger)) is not None:  # the policy may have changed meanwhile
+        _drop_trigger(ctx, pending, *fault)
+    else:
+        ctx.delete(PENDING_ENTRY)
+        _begin_run(ctx, pending.trigger, pending.chain.ancestors)
+
+
+def on_relayed(ctx: RunContext, event: Relayed) -> None:
+    """Take the gate's answer about the parents of a trigger."""
+    pending = ctx.get(PENDING_ENTRY, PendingTrigger)
+    if pending is None or event.answer is None or not pending.inquiry.accept(event.answer):
+        ctx.note("chain", "nothing waits for this answer")
+    elif pending.inquiry.awaited:
+        ctx.note("chain", "more answers are needed")
+        ctx.put(PENDING_ENTRY, pending)
+    else:
+        pending.chain = pending.inquiry.extend(pending.chain)
+        _follow_parents(ctx, pending)
+
+
+def _drop_trigger(ctx: RunContext, pending: PendingTrigger, code: str, message: str) -> None:
+    agent_id = pending.trigger.agent_id
+    ctx.delete(PENDING_ENTRY)
+    ctx.refuse(
+        agent_id=agent_id,
+        subject="trigger",
+        code=code,
+        message=message,
+        authenticated=True,
+        principal=f"agent/{agent_id}",
+        run_id=ctx.key,
+    )
+
+
+def _begin_run(ctx: RunContext, event: Trigger, ancestors: tuple[Ancestor, ...]) -> None:
     workflows, policy = ctx.control.policy.workflows, ctx.control.policy
     name = workflows.find_by_trigger(event.trigger) or ""
     start = RunStart(
@@ -108,6 +164,7 @@ def on_trigger(ctx: RunContext, event: Trigger) -> None:
         trigger=event.payload,
         agent_id=event.agent_id,
         at_ms=ctx.at_ms,
+        ancestors=ancestors,
         on_behalf_of=event.on_behalf_of,
         user_source=event.user_source,
         correlation_id=event.correlation_id,
@@ -208,13 +265,18 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     loaded = load_run(ctx)
     principal = checked.principal
     by = "" if principal is None else principal.key_id
-    is_own_cancel = loaded is not None and by == f"agent/{loaded.start.agent_id}" and event.action == "cancel"
+    pending = ctx.get(PENDING_ENTRY, PendingTrigger)
+    start = loaded.start if loaded is not None else pending and pending.trigger
+    is_own_cancel = start is not None and by == f"agent/{start.agent_id}" and event.action == "cancel"
     if checked.code is not None:
         _refuse(ctx, event, checked.code, checked.message)
         return
     if principal is None or (principal.kind != "operator" and not is_own_cancel):
         message = "only an operator can do this; the agent that began the run can only cancel it"
         _refuse(ctx, event, "wrong_signer", message)
+        return
+    if pending is not None and (event.run_id, event.action) == (ctx.key, "cancel"):
+        _drop_trigger(ctx, pending, "not_now", f"cancelled by {by} before it began")
         return
     if loaded is None or ctx.key != event.run_id:
         _refuse(ctx, event, "unknown_run", f"there is no run `{event.run_id[:80]}` here")
@@ -398,6 +460,9 @@ def on_timer(ctx: RunContext, event: TimerFired) -> None:
     loaded = load_run(ctx)
     prefix, _, rest = event.timer_id.partition("/")
     number, _, name = rest.partition("/")
+    if prefix == PARENTS_TIMER and (pending := ctx.get(PENDING_ENTRY, PendingTrigger)) is not None:
+        _drop_trigger(ctx, pending, "unknown_parent", NO_ANSWER_REASON)
+        return
     if loaded is None:
         ctx.note("timer", "not armed")
         return
@@ -463,6 +528,7 @@ HANDLERS: Final[Handlers[RunState]] = {
     (TRIGGERS, RunCommand): on_command,
     **{(WORKFLOW_REPLIES, kind): on_reply for kind in _REPLY_HANDLERS},
     (RESOLUTIONS, Resolution): on_resolution,
+    (RESOLUTIONS, Relayed): on_relayed,
     (WORKFLOWS_TIMERS, TimerFired): on_timer,
 }
 PROCESSOR: Final = Processor("workflows", RUNS, RunState, HANDLERS, accepts=accepts, on_unprocessable=on_unprocessable)

@@ -64,6 +64,7 @@ class JobOptions(TypedDict, total=False):
         confidence: How sure the agent is, from 0 to 1.
         risk_tags: Tags to add to those that the policy sets.
         correlation_id: The run or conversation that the job belongs to.
+        parents: The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too.
         on_behalf_of: The user for whom the agent acts. The user of the token, or of a signed request, takes precedence.
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
@@ -77,6 +78,7 @@ class JobOptions(TypedDict, total=False):
     confidence: float | None
     risk_tags: Sequence[str]
     correlation_id: str | None
+    parents: list[str]
     on_behalf_of: str | None
     payload_types: Any
     tool_definition: dict[str, Any] | None

@@ -39,6 +39,7 @@ from sluicegate.schemas.errors import BadPayload, SluicegateError
 CALLS_PATH: Final = "/v1/calls"
 CALL_TERMS: Final[tuple[str, ...]] = (
     "on_behalf_of",
+    "parents",
     "risk_tags",
     "confidence",
     "question",

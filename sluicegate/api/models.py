@@ -81,6 +81,8 @@ class CallTerms(Model):
     """Tags to add to those that the policy gives the topic."""
     on_behalf_of: Id | None = None
     """The user for whom the agent acts. The user of your token, or of a signed request, takes precedence."""
+    parents: Annotated[list[Id], Field(max_length=32)] = []
+    """The jobs that led to this one, each as `job:AGENT/ID`. Their agents' levels, pauses and denials bind it too."""
     user_can_confirm: bool = False
     """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
 

@@ -66,7 +66,7 @@ from sluicegate.schemas.tool_definitions import definition_hash, definition_text
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE
 
-FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm")
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm", "parents")
 MODEL_EXTRA_SEC: Final = 10.0
 """How much longer than its `wait_sec` a call waits for a model. Our clients give up on a response after 15 s more."""
 PAYLOAD_TYPES_KEY: Final = "payload_types"
@@ -133,7 +133,7 @@ class RequestContext:
         current = None if terms.tool_definition is None else definition_text(terms.tool_definition)
         changed_tool = None if recorded in (None, current) else current
         stated = sorted({*terms.risk_tags}), terms.confidence, terms.question, terms.user_can_confirm
-        return self.jobs.hash_privately(json.dumps([self.user, changed_tool, *stated]))
+        return self.jobs.hash_privately(json.dumps([self.user, changed_tool, *stated, *sorted({*terms.parents})]))
 
     def name_series(self, prefix: str, topic: str, call_hash: str, conversation_id: str, *more: Any) -> str:
         """Name a series as `Calls.name_series` does. Observe mode changes nothing, so its calls never join another."""
@@ -226,7 +226,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
         if is_in_series(ctx.job_id, call_hash) and (await ctx.jobs.read_in_turn(ctx.job_id)).has_other_terms(
             terms_hash
         ):
-            advice = "give `/v1/calls` the user, risk tags, confidence and question with which you submit the call"
+            advice = "give `/v1/calls` the user, parents, risk tags, confidence and question of your submission"
             raise Declined("id_reused", f"job `{ctx.job_id}` was submitted with other fields; {advice}")
 
     await require_same_terms()

@@ -127,7 +127,7 @@ class Agent(SigningClient):
             ask: A question that requests a person's approval even if the policy does not.
             correlation_id: The conversation or task that the job belongs to.
             on_behalf_of: The user for whom the agent acts. A user in the session's signed request takes precedence.
-            parents: The ids of the jobs that led to this one.
+            parents: The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too.
             run_id: The workflow run that the job belongs to.
             plan_hash: The hash of the plan that the job is a part of.
             session: What the user has asked for, and the workspace. It counts where `actions.yaml` says so.

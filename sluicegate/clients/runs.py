@@ -122,6 +122,7 @@ class Runs(SigningClient):
         run_id: str = "",
         on_behalf_of: str | None = None,
         correlation_id: str | None = None,
+        parents: Sequence[str] = (),
     ) -> str:
         """Start a workflow, and return as soon as Kafka has stored the trigger.
 
@@ -131,6 +132,7 @@ class Runs(SigningClient):
             run_id: Random by default. Give your own to repeat the call after a crash: the run starts only once.
             on_behalf_of: The user for whom the agent acts.
             correlation_id: The conversation or task that the run belongs to.
+            parents: The jobs that led to the run, each as `job:AGENT/ID`. Their agents restrict the run too.
 
         Returns:
             The id of the run.
@@ -152,6 +154,7 @@ class Runs(SigningClient):
             tenant=tenant,
             on_behalf_of=on_behalf_of,
             correlation_id=correlation_id,
+            parents=[*parents],
         )
         self._write(TRIGGERS, run_id, event, f"trigger-{run_id}")
         return run_id

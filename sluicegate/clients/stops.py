@@ -20,7 +20,16 @@ import msgspec
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.events import AttemptStarted, Ended, Event, Output, Progressed, Started, StopAnswered
+from sluicegate.schemas.events import (
+    AttemptRunning,
+    AttemptStarted,
+    Ended,
+    Event,
+    Output,
+    Progressed,
+    Started,
+    StopAnswered,
+)
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
@@ -77,10 +86,13 @@ class StopFold:
         self.running: dict[str, RunningAttempt] = {}
         self.answered: dict[tuple[str, str], StopAnswered] = {}
         self._workers: dict[str, str] = {}
+        self._earlier_agents: dict[str, list[str]] = {}
         self._ended: set[tuple[str, str]] = set()
 
     def apply(self, event: Event) -> None:
         """Apply one event from a worker."""
+        if isinstance(event, AttemptRunning) and event.earlier_agent_ids:
+            self._earlier_agents[event.grant_id] = event.earlier_agent_ids
         if not isinstance(event, Started | AttemptStarted | Progressed | Ended | Output | StopAnswered):
             return  # a lapsed or refused grant never ran
         if isinstance(event, Ended | Output):
@@ -111,7 +123,7 @@ class StopFold:
                 continue
             if scope.startswith(("topic:", "tag:")):
                 report.unclear.append(attempt)
-            elif is_covered(scope, attempt.agent_id, "", (), attempt.job_id):
+            elif is_covered(scope, attempt.agent_id, "", (), attempt.job_id, self._earlier_agents.get(grant_id, ())):
                 report.silent.append(attempt)
         return report
 

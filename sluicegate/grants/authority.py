@@ -36,9 +36,9 @@ def find_signature_fault(
     return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({checked.code or 'wrong_signer'})"
 
 
-def get_grant_scope(grant: Grant) -> tuple[str, str, list[str], str]:
-    """Return what the scopes of operators' commands are matched against: agent, topic, risk tags and job."""
-    return grant.agent_id, grant.topic, grant.judged_tags, grant.job_id
+def get_grant_scope(grant: Grant) -> tuple[str, str, list[str], str, list[str]]:
+    """Return what the scopes of commands are matched against: agent, topic, risk tags, job and earlier agents."""
+    return grant.agent_id, grant.topic, grant.judged_tags, grant.job_id, grant.earlier_agent_ids
 
 
 def describe_revocation(grant: Grant, control: WorkerControl) -> str | None:

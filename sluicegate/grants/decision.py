@@ -50,14 +50,28 @@ class WorkerControl(Protocol):
     @property
     def renewals_ms(self) -> tuple[int, ...]: ...
 
-    def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None: ...
+    def find_pause(
+        self, agent_id: str, topic: str, tags: Collection[str], job_id: str, earlier_agents: Collection[str] = ()
+    ) -> str | None: ...
 
     def find_revocation(
-        self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
+        self,
+        control_offset: int,
+        agent_id: str,
+        topic: str,
+        tags: Collection[str],
+        job_id: str,
+        earlier_agents: Collection[str] = (),
     ) -> Revocation | None: ...
 
     def find_stops_after(
-        self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
+        self,
+        control_offset: int,
+        agent_id: str,
+        topic: str,
+        tags: Collection[str],
+        job_id: str,
+        earlier_agents: Collection[str] = (),
     ) -> tuple[Stop, ...]: ...
 
 

@@ -223,13 +223,21 @@ class Gate:
         self._tenant.signed(signer, INTENTS, job.agent, event)
         self.run()
 
-    def start(self, trigger: str, payload: Mapping[str, Any] | None = None, *, agent: str | None = None) -> Run:
+    def start(
+        self,
+        trigger: str,
+        payload: Mapping[str, Any] | None = None,
+        *,
+        agent: str | None = None,
+        parents: Collection[str] = (),
+    ) -> Run:
         """Start a workflow, and run it until it ends or has to wait.
 
         Args:
             trigger: The trigger that the workflow waits for.
             payload: The run's input, as JSON.
             agent: Who asks; by default the first agent of the policies.
+            parents: The jobs that led to the run, each as `job:AGENT/ID`.
 
         Returns:
             The run.
@@ -240,7 +248,9 @@ class Gate:
         agent_id = self._require_listed(agent or next(iter(self._agents), "agent"), self._agents, "agent", "agents")
         run_id = f"run-{next(self._run_numbers)}"
         sealed = NoKeyring().seal(to_json_bytes(dict(payload or {})), agent_key(agent_id).salt(run_id), "", run_id)
-        event = Trigger(run_id=run_id, trigger=trigger, agent_id=agent_id, payload=sealed, tenant=TENANT)
+        event = Trigger(
+            run_id=run_id, trigger=trigger, agent_id=agent_id, payload=sealed, tenant=TENANT, parents=[*parents]
+        )
         self._tenant.signed(agent_key(agent_id), TRIGGERS, run_id, event)
         self.run()
         return Run(self, run_id)

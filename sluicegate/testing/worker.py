@@ -13,6 +13,7 @@ import time
 from collections.abc import Collection, Mapping
 from typing import Any, Final
 
+from sluicegate.grants.authority import get_grant_scope
 from sluicegate.grants.decision import RUNTIME, Lapse, Refuse, Start, Wait, judge_grant
 from sluicegate.grants.outcomes import Breach
 from sluicegate.grants.records import WorkerEvents
@@ -105,7 +106,7 @@ class Worker:
             return False
         control = self._tenant.state()
         now_ms = self._tenant.log.clock_ms
-        paused = control.find_pause(grant.agent_id, grant.topic, grant.judged_tags, grant.job_id)
+        paused = control.find_pause(*get_grant_scope(grant))
         judgement = judge_grant(grant, now_ms, (), paused, tenant=TENANT, pool=grant.pool)
         if isinstance(judgement, Start):
             judgement = self._handlers.apply_constraints(handler_index, judgement, grant.amount_usd)

@@ -166,10 +166,12 @@ class Handlers:
         conversation_id: str | None = None,
         tags: Collection[str] = (),
         control_offset: int = -1,
+        earlier_agent_ids: Collection[str] = (),
     ) -> HandlerProcess | Turn:
         """Create the process for one attempt without starting it, or the attempt's turn in a kept process.
 
-        The job's risk ``tags`` and the ``control_offset`` at its start decide which stop commands end a kept process.
+        The job's risk ``tags``, its earlier agents and the ``control_offset`` at its start decide which stop commands
+        end a kept process.
         """
         if self._zygote is None:
             raise Unavailable("the handlers are not started; call `start` first")
@@ -189,7 +191,14 @@ class Handlers:
         # A process may remember credentials, so a job never gets one that has seen other credentials than its own.
         conversation = index, call_message.agent_id, get_user(call_message), conversation_id
         key = ProcessKey(conversation, start.limits.credential_set)
-        job = StartedJob(control_offset, call_message.agent_id, call_message.topic, tuple(tags), call_message.job_id)
+        job = StartedJob(
+            control_offset,
+            call_message.agent_id,
+            call_message.topic,
+            tuple(tags),
+            call_message.job_id,
+            tuple(earlier_agent_ids),
+        )
         return Turn(self._kept, key, idle_sec_max, create, (call_message, start.limits, on_note), job)
 
     def forget_state(self, grant: Grant) -> None:

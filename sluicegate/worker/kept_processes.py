@@ -55,6 +55,7 @@ class StartedJob(NamedTuple):
     topic: str
     tags: tuple[str, ...]
     job_id: str
+    earlier_agent_ids: tuple[str, ...] = ()
 
 
 class _IdleProcess(NamedTuple):
@@ -105,7 +106,7 @@ class KeptProcesses:
         """Keep a process, which has run ``jobs``, for its conversation's next job."""
         if len(jobs) > JOBS_MAX:
             older, newer = jobs[: JOBS_MAX // 2], jobs[JOBS_MAX // 2 :]
-            jobs = [*{(job.topic, job.tags): job for job in older}.values(), *newer][-JOBS_MAX:]
+            jobs = [*{(job.topic, job.tags, job.earlier_agent_ids): job for job in older}.values(), *newer][-JOBS_MAX:]
         with self._lock:
             if (other := self._idle.pop(key, None)) is not None:
                 _end_in_background(other.process)

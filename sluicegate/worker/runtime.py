@@ -613,6 +613,7 @@ class Worker:
                 grant.correlation_id,
                 grant.judged_tags,
                 control.offset,
+                grant.earlier_agent_ids,
             ),
             start.limits,
             self._finished.put,

@@ -224,7 +224,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "gate outputs workflows keys",  # the key service writes only `RequestErased`
         "desk reviewer web keys",
         "ApprovalRequest RequestWithdrawn RequestErased RequestAnswered RequestTitle Comparison ActionEnded "
-        "ProbePlanted",
+        "ProbePlanted Relay",
     ),
     _define_topic(
         VERDICTS,
@@ -247,7 +247,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "reply_key",
         "desk",
         "gate outputs workflows",
-        "Resolution Question ComparisonAnswered PermitCommandForwarded PermitsRecalled CorrectionForwarded",
+        "Resolution Question ComparisonAnswered PermitCommandForwarded PermitsRecalled CorrectionForwarded Relayed",
     ),
     _define_topic(LOGINS, "desk", "desk", "reviewer web oversight keys", "LoginAccepted", single_partition=True),
     _define_topic(NOTICES, "channel", "notify", "notify reviewer web operator", "Notice"),

@@ -94,8 +94,10 @@ def hash_job_scope(job_scope: str) -> int:
     return int.from_bytes(hashlib.sha256(job_scope.encode()).digest()[:8])
 
 
-def is_covered(scope: str, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> bool:
-    """Whether a scope covers a job.
+def is_covered(
+    scope: str, agent_id: str, topic: str, tags: Collection[str], job_id: str, earlier_agents: Collection[str] = ()
+) -> bool:
+    """Whether a scope covers a job. A scope that forbids also covers the jobs that ``earlier_agents`` have handed on.
 
     For a scope that forbids (pause, stop, revoke) ``tags`` are all risk tags of the job, including those that the agent
     added. For emergency access they are only those of the action, because agents choose the ones they add. Agents also
@@ -104,7 +106,7 @@ def is_covered(scope: str, agent_id: str, topic: str, tags: Collection[str], job
     kind, _, value = scope.partition(":")
     return (
         scope == EVERYTHING
-        or (kind == "agent" and value == agent_id)
+        or (kind == "agent" and (value == agent_id or value in earlier_agents))
         or (kind == "topic" and fnmatchcase(topic, value))
         or (kind == "tag" and value in tags)
         or (kind == "job" and scope == format_job_scope(agent_id, job_id))

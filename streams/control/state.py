@@ -245,27 +245,47 @@ class ControlState(msgspec.Struct, frozen=True):
             default=None,
         )
 
-    def find_pause(self, agent_id: str, topic: str, tags: Collection[str], job_id: str) -> str | None:
+    def find_pause(
+        self, agent_id: str, topic: str, tags: Collection[str], job_id: str, earlier_agents: Collection[str] = ()
+    ) -> str | None:
         """The first paused scope that covers a job, or None."""
-        return next((scope for scope in self.pauses if is_covered(scope, agent_id, topic, tags, job_id)), None)
+        return next(
+            (scope for scope in self.pauses if is_covered(scope, agent_id, topic, tags, job_id, earlier_agents)), None
+        )
 
     def is_resumed_after(self, agent_id: str, control_offset: int) -> bool:
         """Whether an operator has resumed an agent after this offset."""
         return self.resumed_agents.get(agent_id, -1) > control_offset
 
     def find_stops_after(
-        self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
+        self,
+        control_offset: int,
+        agent_id: str,
+        topic: str,
+        tags: Collection[str],
+        job_id: str,
+        earlier_agents: Collection[str] = (),
     ) -> tuple[Stop, ...]:
         """The stops that apply to an attempt that started at this ``control_offset``."""
         later_stops = [stop for stop in self.stops if stop.offset > control_offset]
-        return tuple(stop for stop in later_stops if is_covered(stop.scope, agent_id, topic, tags, job_id))
+        return tuple(
+            stop for stop in later_stops if is_covered(stop.scope, agent_id, topic, tags, job_id, earlier_agents)
+        )
 
     def find_revocation(
-        self, control_offset: int, agent_id: str, topic: str, tags: Collection[str], job_id: str
+        self,
+        control_offset: int,
+        agent_id: str,
+        topic: str,
+        tags: Collection[str],
+        job_id: str,
+        earlier_agents: Collection[str] = (),
     ) -> Revocation | None:
         """The first revocation that makes a grant from this ``control_offset`` invalid, or None."""
         for revocation in self.revocations:
-            if revocation.offset > control_offset and is_covered(revocation.scope, agent_id, topic, tags, job_id):
+            if revocation.offset > control_offset and is_covered(
+                revocation.scope, agent_id, topic, tags, job_id, earlier_agents
+            ):
                 return revocation
         return None
 

@@ -243,7 +243,7 @@ def approve_after_a_rename() -> FinanceWorld:
     [
         (approve_late, compiling.CompiledPolicy, "get_time_windows", {}, "outside the hours"),
         (stay_silent_on_saturday, verdict_checks, "was_watched", True, "nobody was on duty"),
-        (approve_for_two_queues, thresholds, "_count_unfilled", 0, "fewer people"),
+        (approve_for_two_queues, thresholds, "count_unfilled", 0, "fewer people"),
         (approve_after_a_rename, changes, "find_successors", {"treasury": "clerks"}, "may not decide"),
     ],
 )

@@ -17,7 +17,7 @@ _MATCHES: Final = requests._Route.matches
 OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("doubt never lowers", compiling, "iter_unclaimed", lambda *_, **__: ()),
     ("doubt never lowers", requests._Route, "matches", lambda *args: bool(_MATCHES(*args))),
-    ("different queues", thresholds, "_count_unfilled", lambda _: 0),
+    ("different queues", thresholds, "count_unfilled", lambda _: 0),
     ("no job starts outside", compiling.CompiledPolicy, "get_time_windows", lambda *_: {}),
     ("silence approves only", verdict_checks, "was_watched", lambda *_: True),
     ("a request's people can", changes, "find_successors", lambda *_: {}),

@@ -31,6 +31,7 @@ steps:
     type: action
     topic: job.support.refund
     depends_on: [weigh]
+    allow_direct: true      # agents may pay routine refunds themselves; support-routine.yaml holds the others
     input:
       order: trigger.order
     constraints:

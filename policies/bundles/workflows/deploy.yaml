@@ -27,7 +27,12 @@ steps:
     branches:
       well: { when: "result.error_rate < 0.01", next: announce }
       ill: { when: "result.error_rate >= 0.01", next: accept }
-  accept: { type: approval, reason: "Errors after the release: keep it?", timeout_sec: 900, on_timeout: deny }
+  accept:
+    type: approval
+    reason: "Errors after the release: keep it?"
+    timeout_sec: 900
+    on_timeout: deny
+    allow_same_person: true     # whoever has signed the release off may decide this too
   announce: { type: action, topic: job.mail.send, depends_on: [healthy], input: { version: trigger.version } }
 
   roll-back: { type: compensate, undoes: deploy, topic: job.release.roll-back, input: { version: trigger.version } }

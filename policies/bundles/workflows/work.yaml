@@ -14,6 +14,20 @@ rules:
     reason: "A change to production waits for a second pair of eyes"
     constraints: { max_runtime_sec: 1800 }
 
+  # The later rules rely on the workflows' approvals. Without these two, an agent could submit the last step itself.
+  - id: hold-money-outside-workflows
+    match:
+      topics: ["job.refund.pay", "job.transfer.send"]
+      agent_class: { none_of: [workflow] }
+    decision: require_approval
+    reason: "An agent asks for this itself, without the checks of a workflow"
+    constraints: { max_amount_usd: 50000 }
+
+  - id: hold-letters-outside-workflows
+    match: { topics: ["job.mail.send", "job.report.publish"], agent_class: { none_of: [workflow] } }
+    decision: require_approval
+    reason: "An agent sends this itself, so no workflow has had it read"
+
   - id: cap-money
     match: { topics: ["job.refund.pay", "job.transfer.send"], amount_usd_above: 0 }
     decision: allow_with_constraints

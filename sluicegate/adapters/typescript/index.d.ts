@@ -77,6 +77,8 @@ export interface CallOptions extends Omit<ResumeOptions, "topic"> {
     risk_tags?: string[];
     correlation_id?: string;
     on_behalf_of?: string;
+    /** The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too. */
+    parents?: string[];
     /** Whether you can ask your user. The status may then have a `user_question`. */
     user_can_confirm?: boolean;
     session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string; more_folders?: string[] };

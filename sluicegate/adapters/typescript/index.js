@@ -17,7 +17,7 @@ const REVIEWED_BYTES_PER_SEC_MIN = 100_000;
 const OPEN_CALLS_MAX = 100; // how many calls that have not ended keep their objects in this process
 const ENFORCED_BY_API = ["max_runtime_sec", "max_output_bytes"];
 // Identical calls join only if these fields are equal too.
-const CALL_TERMS = ["on_behalf_of", "risk_tags", "confidence", "question", "user_can_confirm", "tool_definition"];
+const CALL_TERMS = ["on_behalf_of", "parents", "risk_tags", "confidence", "question", "user_can_confirm", "tool_definition"];
 const BAD_ARGUMENT_CODES = ["unfit_payload", "not_json", "too_large", "payload_bytes_max", "intent_bytes_max"];
 const unreviewable = (error) => `This call has run, but its output cannot be reviewed: ${error.message}.`;
 

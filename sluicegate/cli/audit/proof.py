@@ -47,6 +47,8 @@ _OMITTED_EVENTS: Final = (
     "TimerFired",
     "Compared",
     "ComparisonAnswered",
+    "Relay",
+    "Relayed",
     "RequestTitled",
     "PermitCommandForwarded",
     "PermitsRecalled",

@@ -35,7 +35,7 @@ HIDDEN_EVENTS = (
     *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
     *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
-    *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded"),
+    *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded", "Relay", "Relayed"),
     *("RequestTitle", "RequestTitled", "KeyIssued"),
     *("ProbeDrawn", "ProbePlanted", "ScoresRecorded", "ModelVerdict"),
 )

@@ -32,6 +32,7 @@ from sluicegate.cli.policy.loading import (
     format_paths,
     load_policy,
     print_fault,
+    read_policy_files,
     read_text_file,
     resolve_paths,
     try_load_bundle,
@@ -71,6 +72,7 @@ def check(
         sluicegate policy check my-policies --against old-policies
     """
     from sluicegate.policies.snapshot.size import find_size_faults
+    from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
 
     out, policy_paths = Output(as_json), resolve_paths(paths)
     with errors_as_json(out):
@@ -80,6 +82,7 @@ def check(
         bundle, faults = try_load_bundle(policy_paths)
         if bundle is not None:
             faults = (*faults, *find_size_faults(bundle, adds_keys=True))
+            faults = (*faults, *find_workflow_warnings(bundle, read_policy_files(policy_paths)))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
         faults = reject_ineffective_keys((*faults, *case_faults))
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)

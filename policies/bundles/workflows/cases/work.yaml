@@ -9,11 +9,19 @@ cases:
     expect: { decision: REQUIRE_APPROVAL, rules: [work/hold-deployments], constraints: { max_runtime_sec: 1800 } }
 
   - name: money has a ceiling
-    intent: { topic: job.transfer.send, agent_id: helpdesk, confidence: 0.9, payload: { amount_usd: 100 } }
+    intent: { topic: job.transfer.send, agent_id: workflow/transfer, payload: { amount_usd: 100 } }
     expect: { decision: ALLOW_WITH_CONSTRAINTS, rules: [work/cap-money], constraints: { max_amount_usd: 50000 } }
 
+  - name: an agent cannot skip the workflow
+    intent: { topic: job.transfer.send, agent_id: release-bot, payload: { amount_usd: 49000 } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [work/hold-money-outside-workflows] }
+
+  - name: nor can it send a letter unread
+    intent: { topic: job.mail.send, agent_id: helpdesk }
+    expect: { decision: REQUIRE_APPROVAL, rules: [work/hold-letters-outside-workflows] }
+
   - name: a negative amount waits
-    intent: { topic: job.refund.pay, agent_id: helpdesk, confidence: 0.95, payload: { amount_usd: -5000000 } }
+    intent: { topic: job.refund.pay, agent_id: workflow/refund, payload: { amount_usd: -5000000 } }
     expect: { decision: REQUIRE_APPROVAL, rules: [work/hold-money-without-an-amount] }
 
   - name: a way back never waits

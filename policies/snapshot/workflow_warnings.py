@@ -1,0 +1,128 @@
+"""Warn about a workflow's approvals that an agent can skip, or that too few people can give. Pure.
+
+For example, a workflow asks a person before `job.transfer.send`, but a rule allows that job topic for every agent. An
+agent can then submit the transfer itself. These checks need the compiled policy, so `policy check` runs them last.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from sluicegate.files.faults import Fault
+from sluicegate.files.reading import read_source
+from sluicegate.policies.documents.definition import Definition, Step
+from sluicegate.policies.people.requests import make_ask_rule
+from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.policies.people.thresholds import Thresholds, count_unfilled
+from sluicegate.policies.rules.evaluate import RANKS, Subject, find_missing_facts
+from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
+from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.snapshot.login import assume_full_groups
+from sluicegate.policies.snapshot.references import assume_keys
+from sluicegate.policies.snapshot.subject import merge_tags
+from sluicegate.policies.snapshot.workflow_approvers import (
+    LAYER,
+    build_ask,
+    describe_unlocked,
+    list_computed_facts,
+    read_step_facts,
+    resolve_step_terms,
+)
+from sluicegate.policies.workflows.graph import find_unlocked_actions, iter_possible_runs
+from sluicegate.policies.workflows.library import load_definition
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+
+_Warning = tuple[Step, str, str]
+"""A step, what is wrong with it, and how to fix that."""
+
+
+def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fault]:
+    """Return the warnings about a valid bundle's workflows. ``texts`` are its files by name."""
+    if not bundle.workflows:
+        return []
+    policy, desk = compile_bundle(bundle), DeskTerms(None, assume_keys(assume_full_groups(bundle.reviewers)))
+    files = {document["name"]: file for file, document in bundle.documents.items() if "trigger" in document}
+    faults: list[Fault] = []
+    for name in policy.workflows.names:
+        definition = load_definition(policy.workflows.to_json(name), name)
+        for step, message, fix in (*_iter_skippable(policy, definition), *_iter_unstaffed(policy, desk, definition)):
+            source = read_source(files[step.workflow], texts[files[step.workflow]])
+            source.add_fault(("steps", step.name.rpartition(".")[2]), message, fix, at_key=True, severity="warning")
+            faults += [fault for fault in source.faults if fault not in faults]
+    return faults
+
+
+def _iter_skippable(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:
+    steps = definition.steps
+    approvals = (name for name, step in steps.items() if step.type == "approval")
+    agents = [agent_id for agent_id in policy.agents if not agent_id.startswith(WORKFLOW)] or [""]
+    for name in dict.fromkeys(action for approval in approvals for action in find_unlocked_actions(steps, approval)):
+        step = steps[name]
+        if step.allows_direct or policy.get_action(step.topic).only_reads:
+            continue
+        if (agent_id := next((one for one in agents if _may_run_unasked(policy, step, one)), None)) is not None:
+            who = f"`{agent_id}`" if agent_id else "an agent"
+            message = f"{who} can submit `{step.topic}` directly, and so skip the workflow's approval"
+            condition = f"`agent: {{ one_of: [{WORKFLOW}{step.workflow}] }}`"
+            yield step, message, f"add {condition} to the rule that allows it, or give the step `allow_direct: true`"
+
+
+def _may_run_unasked(policy: CompiledPolicy, step: Step, agent_id: str) -> bool:
+    """Return whether the rules can allow an agent's own job on a step's topic, at some level and for some facts."""
+    action, agent = policy.get_action(step.topic), policy.get_agent(agent_id)
+    if agent is not None and agent.pools is not None and action.pool not in (*agent.pools, AGENT_POOL):
+        return False
+    facts = list_computed_facts(policy, step.topic, agent_id) | read_step_facts(policy, step.topic, agent_id, None)
+    return any(
+        _may_allow(policy, Subject(step.topic, merge_tags(action, tags), agent_id, facts=facts, level=level))
+        for tags in {(), step.risk_tags}
+        for level in policy.levels or [0]
+    )
+
+
+def _may_allow(policy: CompiledPolicy, subject: Subject) -> bool:
+    residue = policy.compute_residue(subject)
+    is_allowed = residue.default.rank < RANKS["REQUIRE_APPROVAL"]
+    for layer in residue.layers:
+        for rule in layer:
+            missing = find_missing_facts(rule.tests, subject.facts)
+            if missing is not None and rule.rank < RANKS["REQUIRE_APPROVAL"]:
+                is_allowed = True
+                break
+            if missing == ():
+                return False
+    return is_allowed
+
+
+def _iter_unstaffed(policy: CompiledPolicy, desk: DeskTerms, definition: Definition) -> Iterator[_Warning]:
+    steps = definition.steps
+    approvals = [step for step in steps.values() if step.type == "approval" and desk.people]
+    seats = {step.name: _list_seats(policy, desk, definition, step) for step in approvals}
+    separate = []
+    for step in approvals:
+        if count_unfilled(seats[step.name]):
+            yield step, "too few people can give this approval", "add people in reviewers.yaml, or ask for fewer"
+        elif not step.allows_same_person:
+            separate.append(step.name)
+    # A parallel step that does not wait for all its steps can succeed without some of their approvals.
+    optional = {name for step in steps.values() if step.wait_for < len(step.steps) for name in step.steps}
+    for started in iter_possible_runs(steps) if len(separate) > 1 else ():
+        together = [name for name in separate if name in started and name not in optional]
+        if count_unfilled([seat for name in together for seat in seats[name]]):
+            message = f"the approvals `{'`, `'.join(together)}` need different people, but there are too few"
+            yield steps[together[-1]], message, "add people in reviewers.yaml, or write `allow_same_person: true`"
+            return
+
+
+def _list_seats(policy: CompiledPolicy, desk: DeskTerms, definition: Definition, step: Step) -> list[set[str]]:
+    """Return who can give each approval that a step needs from the smallest group that it may ask."""
+    ask, agent_id = build_ask(definition, step), WORKFLOW + step.workflow
+    unlocked = find_unlocked_actions(definition.steps, step.name)
+    ask.unlocks = [describe_unlocked(policy, ask, definition.steps[name], None) for name in unlocked]
+    rule = make_ask_rule(LAYER, step.name, "", "")
+    terms = resolve_step_terms(policy, agent_id, f"workflow.{definition.name}.{step.name}", rule, ask)
+    thresholds = Thresholds(desk, [rule], terms.thresholds, [terms.queue])
+    owner = policy.agents[agent_id].owner if agent_id in policy.agents else None
+    people = (person.id for person in desk.people if person.id != owner and not desk.is_read_only(person.id))
+    groups = thresholds.split_by_requirement([*filter(thresholds.is_eligible, people)])
+    return [min(groups, key=len)] * step.approvals

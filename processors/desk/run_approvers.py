@@ -1,0 +1,46 @@
+"""Remember who has approved the steps of a workflow run, so that separate steps get different people. Pure.
+
+The desk must keep this itself, because the requests of parallel steps are open at the same time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+import msgspec
+
+from sluicegate.processors.desk.state import DeskContext
+from sluicegate.schemas.events import ApprovalRequest
+from sluicegate.streams.contract.topics import DAY_MS
+
+RETENTION_MS: Final = 2 * 366 * DAY_MS
+"""How long after its latest approval a run is remembered: the longest `wait` step, and then the longest deadline."""
+
+
+class _RunApprovers(msgspec.Struct):
+    step_by_person: dict[str, str]
+    forget_at_ms: int
+
+
+def _get_separate_step(request: ApprovalRequest) -> str | None:
+    return None if request.kind == "second_review" else request.separate_step
+
+
+def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> str | None:
+    """Return the step of the same run whose approval keeps a person from approving this request, or None."""
+    step = _get_separate_step(request)
+    stored = None if step is None else ctx.get(f"run/{request.run_id}", _RunApprovers)
+    if stored is None:
+        return None
+    approved = (stored.step_by_person.get(name) for name in ctx.control.desk.list_ids(person))
+    return next((other for other in approved if other not in (None, step)), None)
+
+
+def record_approval(ctx: DeskContext, request: ApprovalRequest, people: Iterable[str]) -> None:
+    """Remember that an approval of a request was given by, or for, these people."""
+    if (step := _get_separate_step(request)) is not None:
+        name = f"run/{request.run_id}"
+        stored = ctx.get(name, _RunApprovers)
+        steps = (stored.step_by_person if stored else {}) | dict.fromkeys(people, step)
+        ctx.put_expiring(name, _RunApprovers(steps, ctx.at_ms + RETENTION_MS), queue="runs", new=stored is None)

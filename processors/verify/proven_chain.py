@@ -1,0 +1,48 @@
+"""Check that a job which was handed on is bound by the agents before it. Pure.
+
+For example, a dishonest gate leaves the planner out of a decision, so that the planner's owner can approve. The job's
+intent, or the recorded answers about its parents, still show the planner. Whether those answers are true depends on the
+other agents' histories, which only `verify` has.
+"""
+
+from __future__ import annotations
+
+from sluicegate.policies.people.offers import is_barred
+from sluicegate.policies.snapshot.compile import MODE_LAYER, CompiledPolicy
+from sluicegate.processors.base.chains import find_barred_people, split_parent
+from sluicegate.processors.verify.proven_records import ProvenRecords
+from sluicegate.schemas import events as ev
+from sluicegate.schemas.ids import WORKFLOW
+
+
+def find_chain_fault(
+    records: ProvenRecords, policy: CompiledPolicy, intent: ev.Intent, decision: ev.Decision
+) -> str | None:
+    """Return how a decision or its request ignores an earlier agent, or None."""
+    if decision.decision == "DENY" or any(rule.layer == MODE_LAYER for rule in decision.rules):
+        return None
+    received = (event.answer for event in records.list_own(ev.Relayed) if event.answer and event.answer.ancestors)
+    answers = [answer for answer in received if decision.submission_seq <= answer.seq < decision.seq]
+    latest = {answer.agent_id: answer for answer in sorted(answers, key=lambda answer: answer.seq)}
+    ancestors = [ancestor for answer in answers for ancestor in answer.ancestors]
+    if intent.agent_id.startswith(WORKFLOW):
+        ancestors += intent.ancestors
+    else:
+        ancestors += [ev.Ancestor(agent_id=agent_id) for agent_id, _ in map(split_parent, intent.parents) if agent_id]
+
+    levels = {agent.agent_id: agent.level for agent in decision.earlier_agents}
+    if levels.keys() != {ancestor.agent_id for ancestor in ancestors} - {intent.agent_id}:
+        return "does not name the agents that have handed the job on"
+    if any(agent_id not in latest or latest[agent_id].level != level for agent_id, level in levels.items()):
+        return "does not use the levels of the agents that have handed the job on"
+    if ancestors and decision.permit_ids:
+        return "uses a permit although the job was handed on"
+    was_approved = any(
+        one.outcome == "approved" and one.request_id != decision.request_id for one in records.list_own(ev.Resolved)
+    )
+    if any(answer.denials for answer in latest.values()) and decision.asks != "reviewers" and not was_approved:
+        return "ignores the denial of an earlier agent's identical call"
+    request = records.find_request(decision.request_id or "")
+    if request is not None and not all(is_barred(request, name) for name in find_barred_people(policy, ancestors)):
+        return "lets an owner or a user of an earlier agent approve"
+    return None

@@ -1,0 +1,200 @@
+"""A job that was handed on is bound by the agents before it."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from sluicegate.clients.stops import StopFold
+from sluicegate.grants.authority import describe_revocation, get_grant_scope
+from sluicegate.policies.snapshot.compile import CompiledPolicy
+from sluicegate.processors.base import chains, requests
+from sluicegate.processors.gate import earlier_agents
+from sluicegate.schemas import events as ev
+from tests.support.worlds.chain_world import (
+    APPROVAL,
+    FLOW,
+    OWNERS,
+    PAYMENT,
+    WAIT,
+    WAYS,
+    ChainWorld,
+    agents,
+    flow,
+    levels,
+)
+from tests.support.worlds.finance_world import ask, staff
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_the_level_owner_user_and_denials_of_an_earlier_agent_bind(way: str) -> None:
+    """A demoted agent cannot pay through others, and a denial stands only for its own call and conversation."""
+    world = ChainWorld()
+    world.decide(world.pay(70, agent="planner", correlation_id="chat", ask=ev.Ask(reason="")), "deny")
+    assert world.decision(world.hand_on(way, 70, correlation_id="chat")).decision == "DENY"
+    assert world.grants(world.hand_on(way, 70, correlation_id="other"))
+    world.set_level("planner", 0)
+    job_id = world.hand_on(way, on_behalf_of="tess", correlation_id="chat")
+    assert world.approve(job_id, "mona", "tess", "carl") == [0, 0, 1]
+    world.check_evidence()
+
+
+@pytest.mark.parametrize("way", ["broker", "run"])
+def test_commands_for_an_earlier_agent_reach_a_granted_job(way: str) -> None:
+    """Workers see the pause, the stop and the revocation, and the report of the stop waits for the job."""
+    world, fold = ChainWorld(), StopFold()
+    (running,), (waiting,) = (world.grants(world.hand_on(way)) for _ in range(2))
+    world.start(running)
+    world.command("stop", "agent:planner")
+    assert world.state().find_pause(*get_grant_scope(waiting))
+    assert world.state().find_stops_after(running.control_offset, *get_grant_scope(running))
+    fold.apply(world.last("job.results", ev.AttemptStarted))
+    assert not fold.build_report("", "agent:planner").all_ended
+    world.command("revoke", "agent:planner")
+    assert describe_revocation(waiting, world.state())
+
+
+def test_a_paused_job_is_judged_at_the_level_after_the_pause() -> None:
+    """The gate asks about the earlier agents again whenever it judges."""
+    world = ChainWorld()
+    world.command("pause", "agent:planner")
+    job_id = world.hand_on("broker")
+    world.set_level("planner", 0)
+    world.command("resume", "agent:planner")
+    world.advance_ms(3_000)
+    assert world.list_open() == [job_id]
+    world.check_evidence()
+
+
+def test_a_parent_that_has_not_looked_up_its_own_parents_hides_nobody() -> None:
+    """The broker's job was paused before the gate had asked about the planner."""
+    world = ChainWorld()
+    world.set_level("planner", 0)
+    world.command("pause", "topic:job.plan")
+    assert world.approve(world.hand_on("broker"), "mona", "tom", "carl") == [0, 0, 1]
+    world.check_evidence()
+
+
+def test_a_subworkflow_is_bound_by_the_workflow_around_it() -> None:
+    """Otherwise a demoted workflow would pay through another one."""
+    world = ChainWorld(flow=flow({"type": "subworkflow", "workflow": "inner"}))
+    world.set_level(FLOW, 0)
+    assert [f"{world.begin()}/s0.s0/1"] == world.list_open()
+
+
+def test_the_parents_of_a_run_bind_its_own_requests() -> None:
+    """These requests do not pass the gate."""
+    world = ChainWorld(flow=flow(APPROVAL, WAIT, PAYMENT))
+    world.hand_on("run-with-parent", on_behalf_of="tess")
+    assert world.try_approvers(*world.list_open(), "mona", "tess", "tom", "carl") == ["carl"]
+
+
+@pytest.mark.parametrize(("way", "decision"), [("run", "DENY"), ("parent", "REQUIRE_APPROVAL")])
+def test_only_a_run_hands_a_denial_back(way: str, decision: str) -> None:
+    """Anybody can name a parent, so that must not restrict the parent's agent."""
+    world = ChainWorld(limits=[ask("all")])
+    world.decide(world.hand_on(way, correlation_id="chat"), "deny")
+    assert world.decision(world.pay(50, agent="planner", correlation_id="chat")).decision == decision
+    world.check_evidence()
+
+
+def test_a_denial_without_a_conversation_needs_a_reviewer_once() -> None:
+    """The workflow would be allowed to pay. The reviewer sees the denial, and an approval lifts it."""
+    world = ChainWorld()
+    world.decide(world.pay(50, agent="planner", ask=ev.Ask(reason="")), "deny")
+    job_id = world.hand_on("run")
+    assert [call.outcome for call in world.request(job_id).identical_calls] == ["denied"]
+    assert world.approve(job_id, "cleo") == [1]
+    assert world.grants(world.hand_on("run"))
+    world.check_evidence()
+
+
+def test_naming_a_parent_tells_the_agent_nothing() -> None:
+    """Agents can read the gate's journal. With the planner's hash of its call, the payer could test guesses."""
+    world = ChainWorld(limits=[ask("all")])
+    world.approve(world.hand_on("parent", on_behalf_of="secret-user"), "carl")
+    question = world.events("approval.requests", ev.Relay)[0].question
+    journal = b"".join(record.value for record in world.log.records("job.decisions") if record.key == b"payer")
+    assert question is not None
+    assert [text.encode() in journal for text in ("planner", "secret-user", question.call_hash)] == [True, False, False]
+
+
+@pytest.mark.parametrize(("way", "approvers"), [("parent", []), ("run", ["bea"])])
+def test_a_named_parent_makes_nobody_else_eligible(way: str, approvers: list[str]) -> None:
+    """The only manager owns the planner. Only a run proves that, so only its request goes on to the board."""
+    world = ChainWorld(limits=[ask("all", route="managers")], reviewers=staff(escalates=True))
+    assert world.try_approvers(world.hand_on(way), "mona", "bea") == approvers
+
+
+def test_a_new_policy_changes_what_an_earlier_agent_bars() -> None:
+    """Its new owner cannot approve an open request, and its removal ends the job."""
+    world = ChainWorld(limits=[ask("all")])
+    job_id = world.hand_on("parent")
+    world.change(agents=agents(OWNERS | {"planner": "carl"}))
+    assert world.try_approvers(job_id, "carl") == []
+    world.change(agents=agents({"payer": "bob"}))
+    assert world.approve(job_id, "cleo") == [0]
+    world.check_evidence()
+
+
+def test_a_permit_does_not_cover_what_another_agent_hands_on() -> None:
+    """The payer's own jobs still use the permit."""
+    world = ChainWorld(limits=[ask("all", permit={"uses_max": 5, "lasts_sec": 600, "budget_usd": 900})])
+    world.decide(first := world.pay(50, agent="payer"), "approve", permit=world.request(first).permit)
+    assert world.grants(world.pay(50, agent="payer", parents=[first]))
+    assert world.events("approval.requests", ev.Relay) == []
+    assert not world.grants(world.hand_on("parent"))
+
+
+def test_a_denial_by_an_earlier_level_demotes_nobody() -> None:
+    """Otherwise one agent could take a workflow's autonomy away from all others."""
+    world = ChainWorld(levels=levels("deny"))
+    world.set_level("planner", 0)
+    assert world.decision(world.hand_on("run")).decision == "DENY"
+    assert world.grants(f"{world.begin(agent='broker')}/s0/1")
+
+
+def test_a_parent_that_cannot_be_followed_is_not_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The job is denied, and the run is refused."""
+    world = ChainWorld()
+    for names in (["nothing"], ["job:planner/nothing"], ["job:nobody/j"], [f"j{number}" for number in range(40)]):
+        assert [rule.id for rule in world.decision(world.pay(5, agent="payer", parents=names)).rules] == [
+            "unknown-parent"
+        ]
+        world.begin(parents=names)
+    assert [event.code for event in world.events("workflow.runs", ev.Refused)] == ["unknown_parent"] * 4
+    world.check_evidence()
+    monkeypatch.setattr(chains, "SEARCHED_AGENTS_MAX", 2)
+    assert [world.decision(world.hand_on(way)).decision for way in ("bare-id", "parent")] == ["DENY", "ALLOW"]
+
+
+def test_the_wait_for_an_answer_ends(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A question that makes the step fail does not pause the earlier agent."""
+    world = ChainWorld()
+    monkeypatch.setattr(earlier_agents, "answer_question", None)
+    job_id = world.hand_on("parent")
+    world.hand_on("run-with-parent")
+    world.wait(1.1)
+    assert [one.outcome for one in world.events("job.decisions", ev.Closed) if one.job_id == job_id] == ["expired"]
+    assert world.last("workflow.runs", ev.Refused).code == "unknown_parent"
+    assert world.grants(world.pay(5, agent="planner"))
+
+
+@pytest.mark.parametrize(
+    ("owner", "name", "forged", "fault"),
+    [
+        (earlier_agents, "start_chain", lambda *_: chains.NO_CHAIN, "does not name the agents"),
+        (CompiledPolicy, "bind_to_earlier", lambda _policy, subject, _agents: subject, "cannot be recomputed"),
+        (requests, "find_barred_people", lambda *_: {}, "lets an owner or a user"),
+    ],
+)
+def test_a_gate_that_ignores_an_earlier_agent_is_found_out(owner: object, name: str, forged: Any, fault: str) -> None:
+    """Both `verify` and the job's proof fail."""
+    world = ChainWorld()
+    world.set_level("planner", 0)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(owner, name, forged)
+        world.hand_on("parent")
+    assert world.verify().faults
+    assert fault in "".join(world.list_proof_faults())

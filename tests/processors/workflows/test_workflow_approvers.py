@@ -1,0 +1,130 @@
+"""Who decides a workflow's approvals, and what `policy check` says about them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, Final
+
+import pytest
+
+from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.snapshot.load import parse_bundle, read_folder
+from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
+from sluicegate.schemas import events as ev
+from sluicegate.testing import Gate
+from tests.support.worlds.chain_world import APPROVAL, FLOW, NOTE, PAYMENT, WAIT, ChainWorld, flow
+from tests.support.worlds.finance_world import ALLOW, PAY, Json, ask, contract, staff, to_files
+
+BUNDLES: Final = Path(__file__).parents[3] / "policies" / "bundles"
+ROUTES: Final = contract(({"amount_usd_above": 10_000}, "treasury"))
+FROM_TRIGGER: Final = PAYMENT | {"input": {"amount": "trigger.amount", "currency": "trigger.currency"}}
+UNCLEAR: Final = {
+    "type": "condition",
+    "branches": {"yes": {"when": "trigger.x > 1", "next": "s1"}, "no": {"next": "s1"}},
+}
+BY_MANAGER: Final = APPROVAL | {"route": "managers"}
+
+
+@pytest.mark.parametrize(
+    ("steps", "amount", "approvers"),
+    [
+        ([APPROVAL, WAIT, PAYMENT], 50_000, ["tess"]),
+        ([APPROVAL, WAIT, PAYMENT], 50, ["carl"]),
+        ([APPROVAL, PAYMENT, NOTE], 50_000, ["tess"]),
+        ([APPROVAL, NOTE, PAYMENT | {"depends_on": ["s0"]}], 50_000, ["tess"]),
+        ([APPROVAL, NOTE, FROM_TRIGGER], 50_000, ["carl", "tess"]),
+        ([APPROVAL, NOTE, FROM_TRIGGER], 50, ["carl"]),
+        ([APPROVAL, NOTE, PAYMENT], 50, ["carl", "tess"]),  # the note's result can replace the amount
+        ([APPROVAL, NOTE, APPROVAL, PAYMENT], 50_000, ["carl"]),
+        ([APPROVAL, WAIT, {"type": "subworkflow", "workflow": "inner"}], 50_000, ["tess"]),
+        ([APPROVAL | {"approvals": 2}, WAIT, PAYMENT], 50_000, ["tess", "tom"]),
+        ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["bea"]),
+        ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["bea"]),
+        ([UNCLEAR, PAYMENT], 50_000, ["tess"]),
+    ],
+)
+def test_an_approval_goes_to_the_people_of_its_actions(steps: list[Json], amount: int, approvers: list[str]) -> None:
+    """Steps between the approval and the payment do not change who decides."""
+    world = ChainWorld(flow=flow(*steps), contract=ROUTES)
+    world.begin(amount)
+    assert world.try_approvers(*world.list_open(), "carl", "tess", "tom", "bea") == approvers
+    assert world.last("approval.events", ev.Resolved).outcome == "approved"
+    world.check_evidence()
+
+
+def test_the_rule_of_a_later_action_chooses_queue_and_tier() -> None:
+    """A rule's `route` counts like one of the contract."""
+    world = ChainWorld(flow=flow(APPROVAL, WAIT, PAYMENT), limits=[ask("all", route="board")])
+    world.begin(5_000)
+    request = world.request(*world.list_open())
+    assert (request.queue, request.tier) == ("board", "high")
+
+
+@pytest.mark.parametrize(("teams", "approvers"), [({"vault": ["tess", "tom"]}, ["tess"]), ({}, [])])
+def test_a_route_that_is_gone_is_not_open_to_everybody(teams: Json, approvers: list[str]) -> None:
+    """A run keeps its definition, so its step can name a queue that was renamed or removed since."""
+    world = ChainWorld(flow=flow(APPROVAL | {"route": "clerks"}, APPROVAL | {"route": "treasury"}, PAYMENT))
+    world.begin()
+    reviewers = staff({"clerks": ["carl", "cleo"], **teams}) | {"people": staff()["people"]}
+    world.change(flow=flow(PAYMENT), reviewers=reviewers)
+    world.approve(*world.list_open(), "carl")
+    assert world.try_approvers(*world.list_open(), "cleo", "tess") == approvers
+    world.check_evidence()
+
+
+@pytest.mark.parametrize(
+    ("keys", "approver"), [({}, "cleo"), ({"depends_on": []}, "cleo"), ({"allow_same_person": True}, "carl")]
+)
+def test_separate_approvals_need_different_people(keys: Json, approver: str) -> None:
+    """That holds for an approval that an intent carries, and for parallel ones."""
+    world = ChainWorld(flow=flow(APPROVAL, APPROVAL | keys, PAYMENT | {"depends_on": ["s0", "s1"]}))
+    world.begin()
+    world.approve(world.list_open()[0], "carl")
+    assert world.try_approvers(*world.list_open(), "carl", "cleo") == [approver]
+    world.check_evidence()
+
+
+def test_the_first_approver_can_still_deny() -> None:
+    """Stopping is always easier than allowing."""
+    world = ChainWorld(flow=flow(APPROVAL, APPROVAL, PAYMENT))
+    world.begin()
+    for verdict in ("approve", "deny"):
+        world.decide(world.list_open()[0], verdict, "carl")
+    assert world.last("workflow.runs", ev.RunEnded).outcome == "denied"
+
+
+def list_warnings(files: dict[str, str]) -> list[str]:
+    return [fault.message for fault in find_workflow_warnings(parse_bundle(files), files)]
+
+
+@pytest.mark.parametrize(
+    ("steps", "rules", "expected"),
+    [
+        ([APPROVAL, WAIT, PAYMENT], [ALLOW], "can submit `job.pay` directly"),
+        ([APPROVAL, PAYMENT], [ask("large", {"amount_usd_above": 100}), ALLOW], "can submit `job.pay` directly"),
+        ([APPROVAL, PAYMENT], [ALLOW | {"match": {"topics": [PAY], "agent": {"one_of": [FLOW]}}}], None),
+        ([APPROVAL, PAYMENT | {"allow_direct": True}], [ALLOW], None),
+        ([PAYMENT, APPROVAL, NOTE], [ALLOW], None),
+        ([BY_MANAGER, BY_MANAGER, NOTE], [ALLOW], "`s0`, `s1` need different people"),
+        ([APPROVAL, APPROVAL, PAYMENT], [ask("all", route="managers")], "need different people"),
+        ([BY_MANAGER, BY_MANAGER | {"allow_same_person": True}, NOTE], [ALLOW], None),
+        ([BY_MANAGER | {"approvals": 2}, NOTE], [ALLOW], "too few people"),
+    ],
+)
+def test_policy_check_warns(steps: list[Json], rules: list[Any], expected: str | None) -> None:
+    """It finds an approval that an agent can skip, and one that the reviewers cannot give."""
+    warnings = list_warnings(to_files({"flow": flow(*steps), "rules": rules}))
+    assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings
+
+
+def test_a_route_must_exist() -> None:
+    """A misspelt queue is an error."""
+    with pytest.raises(PolicyFaults, match="no queue `tresury`"):
+        parse_bundle(to_files({"flow": flow(APPROVAL | {"route": "tresury"}, PAYMENT)}))
+
+
+def test_no_shipped_workflow_can_be_skipped() -> None:
+    """An agent that submits the transfer itself waits for a person."""
+    assert [list_warnings(read_folder(BUNDLES / name)) for name in ("workflows", "demo")] == [[], []]
+    with Gate(BUNDLES / "workflows") as gate:
+        assert gate.submit("job.transfer.send", {"amount_usd": 49_000}, agent="release-bot").state == "waiting"
