@@ -83,7 +83,7 @@ from sluicegate.processors.gate.state import (
     timer_name,
 )
 from sluicegate.processors.outputs.state import BREACH, DESTROY
-from sluicegate.schemas.end_users import NO_USER, get_user
+from sluicegate.schemas.end_users import NO_USER, copy_user, get_user
 from sluicegate.schemas.events import (
     Answer,
     AttemptEnded,
@@ -92,6 +92,7 @@ from sluicegate.schemas.events import (
     Basis,
     BreachRecorded,
     ChainAnswer,
+    Compared,
     ComparisonAnswered,
     Confirmation,
     ConversationEnded,
@@ -418,7 +419,11 @@ def _on_chain_answer(ctx: GateContext, job_id: str, answer: ChainAnswer) -> None
     if job is None or inquiry is None or not inquiry.accept(answer):
         ctx.note("chain", "nothing waits for this answer", job_id, ctx.key)
     elif inquiry.awaited:
-        ctx.note("chain", "more answers are needed", job_id, ctx.key)
+        if answer.ancestors:  # the job's proof needs this answer, and has only the causes of the job's own events
+            intent = decode_intent(ctx, job)
+            ctx.journal(Compared, **get_submission_ids(intent, job), **copy_user(intent), terms_hash=intent.terms_hash)
+        else:
+            ctx.note("chain", "more answers are needed", job_id, ctx.key)
         save_job(ctx, job_id, job)
     else:
         job.chain = inquiry.extend(job.chain)

@@ -380,6 +380,19 @@ def test_only_the_gate_can_say_that_there_is_no_job_to_withdraw(api_tenant: ApiT
     assert job in [event.job_id for event in events if isinstance(event, NotWithdrawn)]
 
 
+def test_a_job_can_name_its_parents(api_tenant: ApiTenant, job: str) -> None:
+    """The gate looks for a parent by way of the desk, and denies the job if there is none."""
+
+    def submit(job_id: str, *parents: str) -> str:
+        body = {"job_id": job_id, "topic": "job.plain.read", "payload": {}, "parents": parents, "wait_sec": 30}
+        state = api_tenant.http.post("/v1/jobs", json=body).raise_for_status().json()["state"]
+        if state == "permitted":
+            api_tenant.http.post(f"/v1/jobs/{job_id}/output", json={"output": "done"}).raise_for_status()
+        return str(state)
+
+    assert [submit(job), submit(f"{job}-2", job), submit(f"{job}-3", "none")] == ["permitted", "permitted", "denied"]
+
+
 @pytest.mark.usefixtures("as_operator")
 def test_the_log_of_these_tests_verifies() -> None:
     """Jobs through the agent API are in the log like any other."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -24,6 +25,7 @@ from tests.support.worlds.chain_world import (
     flow,
     levels,
 )
+from tests.support.worlds.erasure_world import make_erasure_world
 from tests.support.worlds.finance_world import ask, staff
 
 
@@ -198,3 +200,16 @@ def test_a_gate_that_ignores_an_earlier_agent_is_found_out(owner: object, name: 
         world.hand_on("parent")
     assert world.verify().faults
     assert fault in "".join(world.list_proof_faults())
+
+
+def test_the_log_verifies_without_the_content_or_the_master_key(tmp_path: Path) -> None:
+    """The hash in a question to an earlier agent is then taken as recorded."""
+    world = make_erasure_world(tmp_path)
+    world.submit("plan", "job.crm.read", agent="reader")
+    world.submit("j1", "job.crm.read", parents=["job:reader/plan"])
+    assert world.grants("j1")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(world, "master", None)
+        assert world.verify().faults == []
+    world.erase("j1")
+    assert world.verify().faults == []

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
-from sluicegate.testing.tenant import TENANT, agent_key
 from tests.support.worlds.finance_world import PAY, FinanceWorld, Json
+from tests.support.worlds.world import TENANT, agent_key
 
 FLOW: Final = "workflow/flow"
 OWNERS: Final = {"planner": "mona", "broker": "tom", "payer": "bob", FLOW: "bob", "workflow/inner": "bob"}
