@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.people.requests import AMOUNT
+from sluicegate.policies.rules.actions import Action
 from sluicegate.processors.base.context import PROPAGATED_HEADERS
 from sluicegate.processors.gate.conversation_grants import find_earlier_grant
 from sluicegate.processors.gate.state import (
@@ -101,10 +102,8 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         session=intent.session if by_agent else None,
         earlier_agent_ids=job.chain.list_agent_ids(ctx.key),
         earlier_grant_id=find_earlier_grant(ctx, intent),
+        amount_usd=_get_converted_amount(action, job),
     )
-    if AMOUNT in action.facts and action.facts[AMOUNT].money:
-        amount_usd = job.judged.routing_facts.get(AMOUNT)
-        grant_event.amount_usd = -1.0 if amount_usd is None else amount_usd
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
         close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
@@ -130,6 +129,14 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
     job.attempt.grant_route = route if intent.terms_hash and not by_agent else None
     ctx.send(*route, grant_event, grant_id)
+
+
+def _get_converted_amount(action: Action, job: JobEntry) -> float | None:
+    """Return a job's amount if its action converts it from a currency, and -1 if that has failed."""
+    if AMOUNT not in action.facts or not action.facts[AMOUNT].money:
+        return None
+    amount_usd = job.judged.routing_facts.get(AMOUNT)
+    return -1.0 if amount_usd is None else amount_usd
 
 
 def _explain_unwritable_grant(ctx: GateContext, pool: str) -> str:

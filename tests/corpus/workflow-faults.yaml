@@ -83,7 +83,7 @@ cases:
         a: { type: action, topic: t, retries: 3, reason: r }
     faults:
       - '4: error: unknown key `retries`; did you mean `retry`?'
-      - '4: error: an action has no key `reason`; remove it; an action has `depends_on`, `next`, `timeout_sec`, `on_timeout`, `topic`, `risk_tags`, `constraints`, `input`, `confidence`, `retry`, `output`'
+      - '4: error: an action has no key `reason`; remove it; an action has `depends_on`, `next`, `timeout_sec`, `on_timeout`, `topic`, `risk_tags`, `constraints`, `input`, `confidence`, `retry`, `output`, `allow_direct`'
   - name: what each type needs
     steps: |2
         a: { type: action }
