@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 
 from sluicegate.files.faults import Fault
 from sluicegate.files.reading import read_source
+from sluicegate.files.source import as_mapping
 from sluicegate.policies.documents.definition import Definition, Step
 from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.people.terms import DeskTerms
@@ -41,7 +42,8 @@ def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fau
     if not bundle.workflows:
         return []
     policy, desk = compile_bundle(bundle), DeskTerms(None, assume_keys(assume_full_groups(bundle.reviewers)))
-    files = {document["name"]: file for file, document in bundle.documents.items() if "trigger" in document}
+    documents = {file: as_mapping(document) for file, document in bundle.documents.items()}
+    files = {document["name"]: file for file, document in documents.items() if "trigger" in document}
     faults: list[Fault] = []
     for name in policy.workflows.names:
         definition = load_definition(policy.workflows.to_json(name), name)

@@ -266,7 +266,8 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     principal = checked.principal
     by = "" if principal is None else principal.key_id
     pending = ctx.get(PENDING_ENTRY, PendingTrigger)
-    start = loaded.start if loaded is not None else pending and pending.trigger
+    trigger = None if pending is None else pending.trigger
+    start = trigger if loaded is None else loaded.start
     is_own_cancel = start is not None and by == f"agent/{start.agent_id}" and event.action == "cancel"
     if checked.code is not None:
         _refuse(ctx, event, checked.code, checked.message)

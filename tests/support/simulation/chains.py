@@ -65,12 +65,12 @@ def simulate_handing_on(seed: int) -> ChainWorld:
 def simulate_approvals(seed: int) -> ChainWorld:
     """Run a random workflow that pays after one or two approvals."""
     dice = random.Random(seed)
-    approvals = [APPROVAL, *dice.choice([[], [APPROVAL], [APPROVAL | {"depends_on": []}]])]
+    approvals = [APPROVAL, dice.choice([APPROVAL, APPROVAL | {"depends_on": []}])][: dice.choice([1, 2, 2])]
     first, *rest = [*dice.choices([WAIT, NOTE], k=dice.randrange(3)), PAYMENT]
     steps = [*approvals, first | {"depends_on": [f"s{index}" for index in range(len(approvals))]}, *rest]
     world = ChainWorld(flow=flow(*steps), contract=contract(({"amount_usd_above": 10_000}, "treasury")))
-    run_id, finished = world.begin(amount := dice.choice([40, 60_000])), set()
-    people, seen = dice.sample(PEOPLE, len(PEOPLE)), []
+    run_id, finished = world.begin(amount := dice.choice([40, 60_000])), set[str]()
+    people, seen = dice.sample(PEOPLE, len(PEOPLE)), list[str]()
     for _ in steps:
         for job_id in world.list_open():
             # Only one person of each queue tries, so that the other one is left for the next step.

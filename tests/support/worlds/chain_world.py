@@ -12,10 +12,10 @@ from tests.support.worlds.world import TENANT, agent_key
 
 FLOW: Final = "workflow/flow"
 OWNERS: Final = {"planner": "mona", "broker": "tom", "payer": "bob", FLOW: "bob", "workflow/inner": "bob"}
-APPROVAL: Final = {"type": "approval", "reason": "check"}
-PAYMENT: Final = {"type": "action", "topic": PAY}
-WAIT: Final = {"type": "wait", "wait_sec": 60}
-NOTE: Final = {"type": "action", "topic": "job.note"}
+APPROVAL: Final[Json] = {"type": "approval", "reason": "check"}
+PAYMENT: Final[Json] = {"type": "action", "topic": PAY}
+WAIT: Final[Json] = {"type": "wait", "wait_sec": 60}
+NOTE: Final[Json] = {"type": "action", "topic": "job.note"}
 
 
 def levels(decision: str = "require_approval", **keys: Any) -> Json:
