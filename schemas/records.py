@@ -220,7 +220,7 @@ JobTitle = Annotated[Sealed, "what the job does, in one line for people, encrypt
 Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"]
 
 
-class Ancestor(msgspec.Struct, kw_only=True, frozen=True, omit_defaults=True):
+class Ancestor(msgspec.Struct, kw_only=True, frozen=True):
     """An agent that has handed work on, with the user and the conversation for which it did so."""
 
     agent_id: AgentId

@@ -136,7 +136,7 @@ def get_table_name(event: str) -> str:
     snake = re.sub(r"(?<!^)(?=[A-Z])", "_", event).lower()
     if re.search(r"(ed|eld|wn)$", snake):
         return snake
-    return f"{snake[:-1]}ies" if snake.endswith("y") else f"{snake}s"
+    return f"{snake[:-1]}ies" if re.search("[^aeou]y$", snake) else f"{snake}s"
 
 
 def to_text(value: bytes) -> str:
@@ -219,6 +219,10 @@ def _make_array_reader(outer: ColumnReader, name: str) -> ColumnReader:
     return lambda body: [item[name] for item in outer(body) or ()]  # None for a nullable record without a value
 
 
+def _make_json_reader(read_items: ColumnReader) -> ColumnReader:
+    return lambda body: [json.dumps(item, sort_keys=True) for item in read_items(body)]
+
+
 def _resolve_type(kind: Any, named_types: dict[str, Any]) -> tuple[Any, bool]:
     """The type of a field, with names replaced by their definition, and whether it may be null."""
     nullable = False
@@ -238,7 +242,8 @@ def _build_columns(
     """Return the columns of one field of an Avro schema.
 
     A record becomes one column ``name_field`` for each of its fields. An array of records becomes one array column
-    ``name.field`` for each field. ``optional`` says that an enclosing record may be null.
+    ``name.field`` for each field, in which any deeper records are JSON.
+    ``optional`` says that an enclosing record may be null.
     """
     kind, nullable = _resolve_type(kind, named_types)
     nullable = nullable or optional
@@ -286,9 +291,9 @@ def _build_array_columns(
         if is_list:
             kind, nullable = _resolve_type(kind["items"], named_types)
         if isinstance(kind, dict) and kind["type"] != "enum":
-            raise TypeError(
-                f"field `{name}.{field['name']}` has more levels than a table can show; flatten the event class"
-            )
+            read_json = _make_json_reader(_make_array_reader(read, field["name"]))
+            columns.append(Column(f"{name}.{field['name']}", "Array(String)", f"{field['doc']}; as JSON", read_json))
+            continue
         scalar_type = "String" if isinstance(kind, dict) else _PRIMITIVES[kind]
         array_type = f"Array(Nullable({scalar_type}))" if nullable else f"Array({scalar_type})"
         if is_list:

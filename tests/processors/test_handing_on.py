@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from sluicegate.clients.stops import StopFold
 from sluicegate.grants.authority import describe_revocation, get_grant_scope
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base import chains, requests
+from sluicegate.processors.clickhouse.tables import get_tables, to_stored_body
 from sluicegate.processors.gate import earlier_agents
 from sluicegate.schemas import events as ev
 from tests.support.worlds.chain_world import (
@@ -213,3 +215,17 @@ def test_the_log_verifies_without_the_content_or_the_master_key(tmp_path: Path) 
         assert world.verify().faults == []
     world.erase("j1")
     assert world.verify().faults == []
+
+
+def test_the_nested_records_of_a_chain_fit_into_the_auditors_tables() -> None:
+    """Each column can be read, and records inside a list of records become JSON."""
+    world = ChainWorld(flow=flow(APPROVAL | {"route": "board"}, WAIT, PAYMENT))
+    world.decide(world.pay(50, agent="planner", ask=ev.Ask(reason="")), "deny")
+    world.hand_on("parent")
+    world.begin()
+    values: dict[str, Any] = {}
+    for event in (world.last("approval.requests", ev.Relay), world.last("approval.requests", ev.ApprovalRequest)):
+        body = to_stored_body(event)
+        values |= {column.name: column.read(body) for column in get_tables()[type(event).__name__].columns}
+    assert json.loads(values["answer_denials.call"][0])["outcome"] == "denied"
+    assert json.loads(values["unlocks.thresholds"][0])[0]["groups"] == ["board"]

@@ -7,9 +7,10 @@ from typing import Any, Final
 import pytest
 
 from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.processors.base import requests
+from sluicegate.processors.base.chains import NO_CHAIN
+from sluicegate.processors.base.requests import build_request
 from sluicegate.processors.desk import eligibility, staffing
-from sluicegate.processors.gate import identical_calls
+from sluicegate.processors.gate import identical_calls, requests
 from sluicegate.processors.workflows import effects
 from sluicegate.streams.control import state
 from sluicegate.streams.control.scopes import is_covered
@@ -20,7 +21,12 @@ OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("level binds", CompiledPolicy, "bind_to_earlier", lambda _policy, subject, _agents: subject),
     ("pause binds", state, "is_covered", lambda *job: is_covered(*job[:5])),
     ("denial stands", identical_calls, "list_inherited", lambda *_: []),
-    ("no earlier owner", requests, "find_barred_people", lambda *_: {}),
+    (
+        "no earlier owner",
+        requests,
+        "build_request",
+        lambda *args, **fields: build_request(*args, **fields | {"chain": NO_CHAIN}),
+    ),
     ("nobody else eligible", staffing, "is_blocked_by_claim", lambda *_: False),
     ("people of its actions", effects, "find_unlocked_actions", lambda *_: []),
     ("different people", eligibility, "find_other_step", lambda *_: None),
