@@ -29,6 +29,7 @@ nav:
       - Write a worker: docs/guides/workers.md
       - Review requests: docs/guides/reviewing.md
       - Send each request to the right people: docs/guides/approvers.md
+      - Control who reads a job's content: docs/guides/content-access.md
       - Use the web UI: docs/guides/web-ui.md
       - Build a reviewer service: docs/guides/reviewer-service.md
       - Measure your reviewers: docs/guides/probes.md

@@ -434,11 +434,8 @@ def start_keys(service: RunningService) -> None:
     if settings.keys_host:  # programs on this host read the port from the run folder before each request
         settings = settings.model_copy(update={"keys_port": keep_port(settings.run_dir, "keys", settings.keys_port)})
 
-    def may_hold_seeds(agent_id: str) -> bool:
-        return control.current().may_hold_seeds(agent_id)
-
     key_process.serve(
-        settings, control.codec, service.instance, control.key, may_hold_seeds, stop, announce, control.reader.current
+        settings, control.codec, service.instance, control.key, stop, announce, control.current, control.refresh
     )
 
 
@@ -550,9 +547,13 @@ class StepControl:
     def current(self) -> Control:
         return self._compiled(self.reader.current())
 
+    def refresh(self) -> Control:
+        """As `current`, after reading the latest control records."""
+        return self._compiled(self.reader.refresh())
+
     def key(self, key_id: str) -> Verifier | None:
         """Return the key of a person, agent or service. For an unknown one, first read the latest control records."""
-        return self.current().get_verifier(key_id) or self._compiled(self.reader.refresh()).get_verifier(key_id)
+        return self.current().get_verifier(key_id) or self.refresh().get_verifier(key_id)
 
     def _compiled(self, state: ControlState) -> Control:
         """Return the `Control` for a control state. A new one is built only when the state has changed."""

@@ -229,6 +229,8 @@ class RequestOpened(Journal, kw_only=True):
     expires_at_ms: Annotated[int, "when it expires, ms since the epoch"]
     tier: RiskTier | None = None
     escalates_at_ms: EscalatesAt | None = None
+    has_known_queue: Annotated[bool, "whether `reviewers.yaml` lists its queue; if not, everybody serves it"] = False
+    asks_queue: Annotated[bool, "whether its queue's people may decide it, and not only other groups"] = True
     may_be_probe: Annotated[bool, "whether probes are on for requests of this kind"] = False
     is_probe: Annotated[bool, "whether it is a probe; a program must not show this to reviewers"] = False
     source_id: Annotated[str | None, "for a probe: the real request for which it was drawn"] = None

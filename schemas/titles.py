@@ -57,12 +57,15 @@ class Title(msgspec.Struct, frozen=True):
 class TitleReader(Protocol):
     """Decrypts titles. Thread-safe. Both methods may wait for the key service, and raise Unavailable without it."""
 
-    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
-        """Return the titles in the same order; None for one that is erased or cannot be read."""
+    def open(self, sealed: Sequence[Sealed], grounds: Sequence[str] = ()) -> list[Title | None]:
+        """Return the titles in the same order; None for one that is erased or cannot be read.
+
+        ``grounds`` has the id of each title's approval request or permit. A reviewer gets no title without it.
+        """
         ...
 
     def generation(self) -> str:
-        """Return a token that changes when keys are erased or restored. Cached titles are then stale."""
+        """Return a token that changes when cached titles are stale, for example because keys were erased."""
         ...
 
 
@@ -95,7 +98,7 @@ class KeyringTitleReader:
     def __init__(self, keys: Keyring) -> None:
         self._keys = keys
 
-    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
+    def open(self, sealed: Sequence[Sealed], grounds: Sequence[str] = ()) -> list[Title | None]:
         """As `TitleReader.open`."""
         return [open_title(envelope, self._key(envelope)) for envelope in sealed]
 

@@ -63,6 +63,7 @@ _AGENT: Final = build_widenings(
 )
 _PERSON: Final = build_widenings(none=["name", "hours*"], gained=["roles", "skills", "away", "login_sha256"])
 _QUEUE: Final = build_widenings(gained=["members"], lost=["skills"], any=["escalates_to"])
+_READERS: Final = build_widenings(gained=["read_all_roles"])
 _WEB_ENTRY: Final = build_widenings(gained=["people"])
 _GROUP: Final = build_widenings(gained=["roles", "queues", "skills"])
 _AUDIT: Final = build_widenings(
@@ -206,7 +207,9 @@ def _diff_document(kind: str, name: str, old_side: _Side, new_side: _Side) -> It
         models = ({one.id: one.model_dump() for one in side.reviewers.models} for side in (old_bundle, new_bundle))
         changes = [*_diff_entries("model", PEOPLE, _MODEL, *models)]
         yield from changes or diff_values(DiffContext("models", REST, _HARMLESS), old.get("models"), new.get("models"))
-        rest = _omit_keys(("people", "models", "queues", "pages", "ticket_systems", "oidc"), old, new)
+        readers = ({"read_all_roles": side.get("read_all_roles") or []} for side in (old, new))
+        yield from diff_values(DiffContext("reviewers", PEOPLE, _READERS), *readers)
+        rest = _omit_keys(("people", "models", "queues", "pages", "ticket_systems", "oidc", "read_all_roles"), old, new)
         yield from diff_values(DiffContext("reviewers", REST, _HARMLESS), *rest)
         yield from _diff_order("people", old.get("people"), new.get("people"))
     else:

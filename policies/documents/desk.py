@@ -269,6 +269,8 @@ class ReviewersDocument(StrictModel):
     """The language models that review first, under the rules that name them."""
     queues: dict[Name, QueueEntry] = {}
     """The queues by name. Every reviewer serves a queue that is not listed here."""
+    read_all_roles: list[Name] = []
+    """The roles that read the content of all jobs, as `auditor` does. Other people read only what they may decide."""
     pages: dict[PersonId, WebHostEntry] = {}
     """What each enrolled web UI host may do, by its enrolled name."""
     ticket_systems: dict[PersonId, TicketSystemEntry] = {}

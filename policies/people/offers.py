@@ -10,7 +10,7 @@ each claim again, and refuses it if something has changed in the meantime.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
@@ -72,6 +72,8 @@ class Offer(RequestParties, Protocol):
     @property
     def queues(self) -> Sequence[str]: ...
     @property
+    def has_known_queue(self) -> bool: ...
+    @property
     def rules(self) -> Sequence[str]: ...
     @property
     def thresholds(self) -> Sequence[Threshold]: ...
@@ -99,25 +101,54 @@ def can_decide(
 ) -> bool:
     """Return whether a person may decide a request, for themselves or as a deputy."""
     voters = {name for vote in offer.votes for name in (vote.person, vote.acting_for)}
-    if is_barred(offer, person) or person in voters or terms.is_read_only(person):
-        return False
+
+    def is_involved(someone: str) -> bool:
+        return someone in voters or any(is_barred(offer, name) for name in terms.list_names(someone))
+
     thresholds = _build_thresholds(terms, offer)
+    return is_eligible_or_deputy(terms, thresholds, offer.queues, is_involved, person, acts_for, at_ms)
+
+
+def is_eligible_or_deputy(
+    terms: DeskTerms,
+    thresholds: Thresholds,
+    queues: Sequence[str],
+    is_involved: Callable[[str], bool],
+    person: str,
+    acts_for: Iterable[DelegationLike],
+    at_ms: int,
+) -> bool:
+    """Return whether a person counts for a request, or acts for somebody who does. Neither may be involved in it."""
+    if is_involved(person) or terms.is_read_only(person):
+        return False
     if thresholds.is_eligible(person):
         return True
     absent = [
-        delegation.absent
-        for delegation in acts_for
-        if not delegation.queues or set(delegation.queues) & set(offer.queues)
+        delegation.absent for delegation in acts_for if not delegation.queues or set(delegation.queues) & set(queues)
     ]
     return any(
-        not is_barred(offer, principal) and principal not in voters and thresholds.is_eligible(principal)
+        not is_involved(principal) and terms.has_current_rights(principal, at_ms) and thresholds.is_eligible(principal)
         for principal in (*absent, *terms.list_represented(person, at_ms))
     )
 
 
+def list_parties(request: RequestParties) -> tuple[str | None, ...]:
+    """Return the names of the people who are involved in a request."""
+    return (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
+
+
 def is_barred(request: RequestParties, person: str) -> bool:
     """Return whether a person must not decide a request, because they own its agent or are otherwise involved."""
-    return person in (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
+    return person in list_parties(request)
+
+
+def list_deciding_queues(terms: DeskTerms, queues: Sequence[str], *, has_known_queue: bool) -> list[str]:
+    """Return those of a request's queues whose people may decide it.
+
+    Normally, everybody may serve a queue that is not in `reviewers.yaml`. But if the request arrived in a listed queue,
+    queues that are no longer listed are left out. Otherwise removing a queue would open its requests to everybody.
+    """
+    return [queue for queue in queues if not has_known_queue or queue in terms.queues]
 
 
 def _build_thresholds(terms: DeskTerms, offer: Offer) -> Thresholds:
@@ -125,7 +156,8 @@ def _build_thresholds(terms: DeskTerms, offer: Offer) -> Thresholds:
     rules = [
         RuleRef(layer=layer, id=rule, content_hash="", decision="REQUIRE_APPROVAL") for layer, _, rule in rule_parts
     ]
-    return Thresholds(terms, rules, offer.thresholds, offer.queues)
+    queues = list_deciding_queues(terms, offer.queues, has_known_queue=offer.has_known_queue)
+    return Thresholds(terms, rules, offer.thresholds, queues)
 
 
 def has_free_claim_slot(terms: DeskTerms, offer: Offer) -> bool:
@@ -180,7 +212,7 @@ def list_claimable(
 
 def _make_cache_key(offer: Offer) -> Hashable:
     """Return a cache key of everything that `can_decide` reads from a request without votes."""
-    base_key = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), tuple(offer.rules)
+    base_key = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), offer.has_known_queue, tuple(offer.rules)
     if offer.excluded or offer.approved_by or offer.thresholds:
         return base_key, (*offer.excluded, *offer.approved_by), msgpack.encode(offer.thresholds)
     return base_key

@@ -87,6 +87,7 @@ class DeskTerms:
         self.evidence_fields = EVIDENCE_FIELDS if evidence is None else tuple(evidence.required_fields)
         self.reject_if_incomplete = evidence is None or evidence.reject_if_incomplete
         self._people: Mapping[str, ReviewerEntry] = {person.id: person for person in reviewers.people}
+        self._read_all_roles = {AUDITOR, *reviewers.read_all_roles}
         self._queues: Mapping[str, QueueEntry] = reviewers.queues
         self._away: Mapping[str, tuple[Absence, ...]] = {
             person.id: tuple(
@@ -121,6 +122,16 @@ class DeskTerms:
         """Return all ids under which a person may appear: their own, their OIDC subject, and the id derived from it."""
         account = self.accounts.get(person)
         return (person, account.subject, derive_person_id(account.subject)) if account else (person,)
+
+    def list_names(self, person: str) -> tuple[str, ...]:
+        """Return a person's ids and aliases. People can choose an alias, so use these only to deny access."""
+        account = self.accounts.get(person)
+        return (*self.list_ids(person), *account.aliases) if account else (person,)
+
+    def has_current_rights(self, person: str, at_ms: int) -> bool:
+        """Return whether a person's rights can be trusted. If their login has expired, they may have lost a group."""
+        account = self.accounts.get(person)
+        return account is None or not account.groups or not self.must_log_in(person, at_ms)
 
     def can_log_in_by_link(self, web_entry: WebHostEntry, person: str) -> bool:
         """Return whether an enrolled web UI may log somebody in by a link or a token."""
@@ -182,6 +193,12 @@ class DeskTerms:
         """Return whether a person is an auditor, who may read but not decide."""
         reviewer = self._people.get(person)
         return reviewer is not None and AUDITOR in reviewer.roles
+
+    def reads_all(self, person: str) -> bool:
+        """Return whether a person may read the content of all jobs: by a role, or because there is nobody else."""
+        reviewer = self._people.get(person)
+        is_alone = len(self._people) == 1 and self.oidc is None
+        return reviewer is not None and (is_alone or not self._read_all_roles.isdisjoint(reviewer.roles))
 
     def may_see_results(self, reader: str, person: str) -> bool:
         """Return whether ``reader`` may be shown how ``person`` did on probes."""

@@ -27,6 +27,7 @@ from sluicegate.schemas.records import RuleRef, Threshold, VerdictKind
 
 if TYPE_CHECKING:
     from sluicegate.policies.people.terms import DeskTerms
+    from sluicegate.schemas.events import ApprovalRequest
 
 
 class CountedVerdict(msgspec.Struct, frozen=True):
@@ -39,6 +40,17 @@ class CountedVerdict(msgspec.Struct, frozen=True):
 def list_named_groups(thresholds: Iterable[Threshold]) -> list[str]:
     """Return the queues and roles whose people a request asks for by name, sorted."""
     return sorted({group for threshold in thresholds for group in threshold.groups})
+
+
+def list_asked_groups(request: ApprovalRequest) -> set[str]:
+    """Return the queues and roles whose people may decide a new request."""
+    asks_queue = _needs_any_one(request.rules, request.thresholds) or not all(one.groups for one in request.thresholds)
+    return {*list_named_groups(request.thresholds), *([request.queue] if asks_queue else [])}
+
+
+def _needs_any_one(rules: Iterable[RuleRef], thresholds: Iterable[Threshold]) -> bool:
+    named = {(threshold.layer, threshold.rule) for threshold in thresholds}
+    return not named or any((rule.layer, rule.id) not in named for rule in rules)
 
 
 def group_alternatives(thresholds: Iterable[Threshold]) -> list[list[Threshold]]:
@@ -64,8 +76,7 @@ class Thresholds:
     ) -> None:
         self._terms, self._thresholds, self._queues = terms, thresholds, queues
         self._requirements = group_alternatives(thresholds)
-        named = {(threshold.layer, threshold.rule) for threshold in thresholds}
-        self._needs_any_one = not named or any((rule.layer, rule.id) not in named for rule in rules)
+        self._needs_any_one = _needs_any_one(rules, thresholds)
 
     def is_eligible(self, person: str) -> bool:
         """Return whether a person's verdict counts."""

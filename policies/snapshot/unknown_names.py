@@ -118,7 +118,7 @@ _REFERENCES: Final[NameLocations] = {
         "agents.*.pools.*": "pool",
     },
     docs.BundleDocument: {"classes.~": "class", "sign_off.roles.*": "role", "break_glass.role": "role"},
-    ReviewersDocument: {"queues.*.skills.*": "skill"},
+    ReviewersDocument: {"queues.*.skills.*": "skill", "read_all_roles.*": "role"},
     OutputPolicyDocument: {"rules.*.match.topics.*": "topic"},
     ProbesDocument: {
         "probes.cases.*.agent": "agent",

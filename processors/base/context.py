@@ -30,8 +30,8 @@ import msgspec
 from sluicegate.processors.base.control import Control
 from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
-from sluicegate.schemas.events import Cause, DeadLetter, Event, Journal, Noted, Refused, Resolution, TimerRequest
-from sluicegate.schemas.ids import BY_POLICY, NOT_A_PERSON, derive_id
+from sluicegate.schemas.events import Cause, DeadLetter, Event, Grant, Journal, Noted, Refused, Resolution, TimerRequest
+from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, NOT_A_PERSON, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.records import Reading
 from sluicegate.schemas.versions import LOGIC_VERSION
@@ -57,6 +57,7 @@ from sluicegate.streams.keys.identity import (
     sign_record,
     verify_record,
 )
+from sluicegate.streams.keys.vouchers import VOUCHER_HEADER, make_voucher
 
 PAYLOAD_ERASED: Final = "payload_erased"
 """The code for something that ends because the key of its payload was erased. It is an outcome, not an incident."""
@@ -629,6 +630,9 @@ class ProcessorStep:
             physical_topic = to_kafka_name(self.tenant, topic)
             signature = sign_record(signer, physical_topic, event_id, ctx.at_ms, key_bytes, value)
             headers += tuple(pair for pair in signature if pair[0] != RECORD_ID)
+            if isinstance(event, Grant) and event.payload.key_id and event.pool != AGENT_POOL:
+                voucher = make_voucher(ctx.control.hash_key, event.pool, event.payload.key_id)
+                headers += ((VOUCHER_HEADER, voucher.encode()),)
         return OutputRecord(topic, key_bytes, value, headers)
 
     def _build_type_headers(self, cls: type[Event]) -> Headers:

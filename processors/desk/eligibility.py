@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 import msgspec
 
-from sluicegate.policies.people.offers import is_barred
+from sluicegate.policies.people.offers import is_barred, list_deciding_queues
 from sluicegate.policies.people.terms import AUDITOR
 from sluicegate.policies.people.thresholds import Thresholds, list_named_groups
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, ReviewerDuty
@@ -60,19 +60,13 @@ def resolve_voter(
         is_eligible = (
             not _check_conflict(ctx, request, absent)
             and absent not in get_voters(entry)
-            and _has_current_rights(ctx, absent)
+            and ctx.control.desk.has_current_rights(absent, ctx.at_ms)
         )
         if is_eligible and thresholds.is_eligible(absent):
             return Voter(absent, absent)
     if groups := list_named_groups(request.thresholds):
         return "not_in_queue", f"the rules ask for people of `{', '.join(groups)}`; ask one of them, or ask to be added"
     return "not_in_queue", f"you do not serve queue `{entry.queue}`; ask one of its reviewers, or ask to be added"
-
-
-def _has_current_rights(ctx: DeskContext, person: str) -> bool:
-    """Return whether a person's rights can be trusted. After their login has expired, they may have lost a group."""
-    account = ctx.control.desk.accounts.get(person)
-    return account is None or not account.groups or not ctx.control.desk.must_log_in(person, ctx.at_ms)
 
 
 def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:
@@ -116,18 +110,10 @@ def get_voters(entry: RequestEntry) -> set[str]:
     return {name for vote in entry.votes for name in (vote.member, vote.ref.approver_id)}
 
 
-def _get_deciding_queues(ctx: DeskContext, entry: RequestEntry) -> list[str]:
-    """Return the queues whose people may decide a request.
-
-    Normally, everybody may serve a queue that is not in `reviewers.yaml`. But if the request arrived in a listed queue,
-    queues that are no longer listed are left out. Otherwise renaming a queue would open its requests to everybody.
-    """
-    return [queue for queue in entry.queues if not entry.has_known_queue or queue in ctx.control.desk.queues]
-
-
 def build_thresholds(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> Thresholds:
     """Return who must approve a request, by its rules and the active policy's people."""
-    return Thresholds(ctx.control.desk, request.rules, request.thresholds, _get_deciding_queues(ctx, entry))
+    queues = list_deciding_queues(ctx.control.desk, entry.queues, has_known_queue=entry.has_known_queue)
+    return Thresholds(ctx.control.desk, request.rules, request.thresholds, queues)
 
 
 def _iter_represented(ctx: DeskContext, entry: RequestEntry, person: str, duty: ReviewerDuty) -> Iterator[str]:

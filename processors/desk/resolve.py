@@ -13,6 +13,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.policies.probes.corrections import may_stop_call
 from sluicegate.processors.desk import probes, scores
 from sluicegate.processors.desk.eligibility import build_thresholds, has_eligible_reviewer
@@ -227,6 +228,8 @@ def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest
         expires_at_ms=entry.expires_at_ms,
         tier=request.tier,
         escalates_at_ms=entry.escalates_at_ms or None,
+        has_known_queue=entry.has_known_queue,
+        asks_queue=request.queue in list_asked_groups(request),
         may_be_probe=ctx.control.desk.probes.rate > 0 and request.kind in ("intent", "audit"),
         is_probe=entry.probe is not None,
         source_id=None if entry.probe is None else entry.probe.source_id,

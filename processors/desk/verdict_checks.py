@@ -71,11 +71,6 @@ def check_verdict(
         return "hash_mismatch", "the verdict names another job than the request; look at the request again"
     if verdict.policy_snapshot not in (None, "", request.policy_snapshot):
         return "snapshot_mismatch", f"the request belongs to policy `{request.policy_snapshot}`; look at it again"
-    if verdict.verdict == "approve" and verdict.shown_whole is False:
-        return (
-            "not_shown_whole",
-            "only what was shown completely can be approved; deny it, or open it where all of it is shown",
-        )
     content_fault = (
         _check_chat(ctx, verdict, request)
         or _check_choice(verdict, request)

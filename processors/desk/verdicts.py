@@ -118,6 +118,11 @@ def _resolve_verdict_voter(
     voter = resolve_voter(ctx, entry, request, person, duty)
     if isinstance(voter, tuple) or verdict.verdict == "deny":
         return voter
+    if verdict.shown_whole is False:  # only now, because nothing is shown to somebody who may not decide
+        return (
+            "not_shown_whole",
+            "only what was shown completely can be approved; deny it, or open it where all of it is shown",
+        )
     return (
         check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
         or _check_batch(verdict, request, duty)

@@ -37,8 +37,8 @@ from sluicegate.schemas.tool_definitions import definition_hash
 from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
 
-_FRAMING_BYTES_MAX: Final = 768
-"""What a grant's own headers, its signature and Kafka's batch add to its size."""
+_FRAMING_BYTES_MAX: Final = 816
+"""What a grant's own headers, its signature, its voucher and Kafka's batch add to its size."""
 
 
 def list_basis(job: JobEntry) -> list[Basis]:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from sluicegate.policies.parsing.work import Budget, OverBudget, spend_on_json
+from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.policies.probes.corrections import find_amounts, get_amount, infer_corrections, list_spellings
 from sluicegate.policies.probes.disguise import Choices, imitate_id, order_like, renumber
 from sluicegate.policies.probes.flaws import build_statement, list_flaws
@@ -113,7 +114,7 @@ class _ProbeMaker:
         for calls in groups:
             fallback = None
             for call in islice(calls, CANDIDATES_MAX):
-                if (request := self._judge(call)) is None:
+                if (request := self._judge(call)) is None or self._has_other_readers(request):
                     continue
                 if call.path and self._source.model_id:
                     # A destructive step usually adds a rule. A model could otherwise never earn a rule about commands.
@@ -126,6 +127,11 @@ class _ProbeMaker:
             if fallback is not None:
                 return fallback
         return None
+
+    def _has_other_readers(self, request: ApprovalRequest) -> bool:
+        """Return whether a probe would go to people who may not read the real request, whose key it shares."""
+        asks_same_groups = list_asked_groups(request) <= list_asked_groups(self._source)
+        return not (asks_same_groups and set(request.excluded) >= set(self._source.excluded))
 
     def _open(self, sealed: Sealed | None) -> Any:
         if sealed is None:

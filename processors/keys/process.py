@@ -1,8 +1,8 @@
 """`sluicegate run keys`: start the key service, and connect it to the log.
 
-`service.py` decides who gets a key, and needs two facts from the log for that: which key ids an approval request
-contains, and who has viewed a held output. `RequestIndex` provides both. A reviewer may ask for a key just after the
-desk has recorded their view, so the index reads to the current end of the log before it answers no.
+`service.py` decides who gets a key, and needs facts from the log for that: which key ids an approval request contains,
+who may decide it, and who has viewed a held output. `RequestIndex` provides them. A reviewer may ask for a key just
+after the desk has recorded their view, so the index reads to the current end of the log before it answers no.
 
 The main loop in `serve` also tells the desk about open requests of erased jobs (`erased_requests.py`), and erases keys
 that are older than `content_retention_days`. Every replica does both; doing either twice is harmless.
@@ -17,11 +17,13 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.keys.erased_requests import ErasedRequestFinder
+from sluicegate.processors.keys.grounds import GroundChecker
 from sluicegate.processors.keys.ledger import KeyManager, LogEntry
+from sluicegate.processors.keys.permit_index import PermitIndex
 from sluicegate.processors.keys.service import KeyResponder, KeyService
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
@@ -46,11 +48,12 @@ from sluicegate.streams.views.request_sink import RequestsSink
 from sluicegate.streams.views.requests import RequestState, RequestsView
 
 if TYPE_CHECKING:
-    from sluicegate.streams.control.state import ControlState
+    from sluicegate.processors.base.control import Control
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
 
+T = TypeVar("T")
 POLL_INTERVAL_SEC: Final = 1.0
 ERASE_EVERY_SEC: Final = 3_600.0
 CATCH_UP_SEC_MAX: Final = 5.0
@@ -100,13 +103,19 @@ class RequestIndex:
     def _wait_for(self, request_id: str, condition: Callable[[RequestState], bool]) -> RequestState | None:
         """Return the request once it meets a condition; None if it does not at the current end of the log."""
 
-        def find() -> RequestState | None:
-            state = self._view.get(request_id)
+        def find(view: RequestsView) -> RequestState | None:
+            state = view.get(request_id)
             return state if state is not None and condition(state) else None
+
+        return self.read(find, lambda state: state is not None)
+
+    def read(self, query: Callable[[RequestsView], T], is_enough: Callable[[T], bool]) -> T:
+        """As `RequestSource.read`. Raises Unavailable."""
 
         def is_found() -> bool:
             try:
-                return not self._follower.is_rebuilding and find() is not None
+                # Before it has caught up once, the view may still have a delegation that was ended long ago.
+                return self.caught_up and is_enough(query(self._view))
             except DamagedState:  # the wait below lasts until the view is rebuilt
                 return False
 
@@ -114,7 +123,7 @@ class RequestIndex:
             is_current = self._follower.wait_until_current(CATCH_UP_SEC_MAX, or_until=is_found)
             if not is_current or self._follower.is_rebuilding:
                 raise Unavailable("could not read all approval requests from Kafka in time; try again")
-            return find()
+            return query(self._view)
 
     def check(self) -> None:
         """Raise LoginRefused or NotPermitted, which a retry cannot fix."""
@@ -234,19 +243,19 @@ def serve(
     codec: Codec,
     instance: str,
     public_keys: VerifierLookup,
-    may_hold_seeds: Callable[[str], bool],
     stop: threading.Event,
     announce: Callable[[Callable[[], dict[str, int]]], None],
-    get_state: Callable[[], ControlState],
+    get_control: Callable[[], Control],
+    refresh_control: Callable[[], Control],
 ) -> None:
     """Answer requests for keys until asked to stop.
 
-    ``public_keys`` and ``may_hold_seeds`` are as for `KeyResponder`. ``announce`` receives the function that reports
-    the service's health, and ``get_state`` returns the current control state.
+    ``public_keys`` is as for `KeyResponder`. ``announce`` receives the function that reports the service's health.
+    ``get_control`` returns the current policy, and ``refresh_control`` first reads the latest commands from Kafka.
 
     Raises BadInput if the log has used a key store that is now gone, and NotPermitted or Unavailable if Kafka fails.
     """
-    renewals_ms = get_state().renewals_ms
+    renewals_ms = get_control().state.renewals_ms
     network = Network(settings.keys_host, create_server_context(settings, "keys")) if settings.keys_host else None
     postgres = PostgresDatabase(settings.keys_dsn, settings.tenant) if settings.keys_dsn else None
     path = get_key_store_path(settings)
@@ -261,7 +270,7 @@ def serve(
         manager = KeyManager(store, events, settings.tenant, load_master(settings), former_masters=former)
         if not _retry(manager.sync_if_changed, stop):
             return
-        with closing(RequestIndex(settings)) as requests:
+        with closing(RequestIndex(settings)) as requests, closing(PermitIndex(settings, USER)) as permits:
             responder = KeyResponder(
                 manager,
                 settings.tenant,
@@ -269,8 +278,10 @@ def serve(
                 requests.has_viewed,
                 requests.get_key_ids,
                 now_ms,
-                may_hold_seeds,
+                lambda agent_id: get_control().may_hold_seeds(agent_id),
                 requests.asks_model,
+                check_grounds=GroundChecker(requests, permits.find, get_control, refresh_control, now_ms).check,
+                voucher_key=get_control().hash_key,
             )
             with KeyService(responder, settings.run_dir, settings.keys_port, network, instance) as service:
                 service.start()

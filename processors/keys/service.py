@@ -5,15 +5,18 @@ and what it may get depends on who it is:
 
     an agent                   the keys of its own jobs; it can create those of the current month
     the agent API              the same in an agent's name, and their seeds, as does an agent with `key_seeds`
-    a worker pool              the keys of jobs and of their unreviewed outputs, also in batches
-    a reviewer                 the keys of an approval request; that of a held output only after a recorded view
+    a worker pool              the keys of the jobs for which it has a voucher, and of their unreviewed outputs
+    a reviewer                 the keys of a request that they may read; that of a held output after a recorded view
     a model                    the key of an open approval request that it is asked to answer
     gate, workflows            seeds, from which the keys of jobs derive
     outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
     an operator                no keys, but an operator can erase them
 
-Reviewers, the auditor, the web UI and notify also get the keys of titles, which decrypt nothing else. To prevent
-replays, a request is valid for 60 s, each replica answers it only once, and its nonce can tie it to one connection.
+The keys of titles decrypt nothing else. The auditor, the web UI and notify get all of them, and a reviewer gets those
+of the requests and permits that they may read (`grounds.py`).
+
+To prevent replays, a request is valid for 60 s, each replica answers it only once, and its nonce can tie it to one
+connection.
 """
 
 from __future__ import annotations
@@ -23,18 +26,21 @@ from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import cache
+from hmac import compare_digest
 from http import HTTPStatus
+from itertools import zip_longest
 from pathlib import Path
 from typing import Final
 
 import msgspec
 from prometheus_client import Counter, Histogram
 
+from sluicegate.processors.keys.grounds import Readable
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, WORKFLOW
-from sluicegate.schemas.key_ids import UNREVIEWED, KeyId, parse_key_id, request_digits, to_month
+from sluicegate.schemas.key_ids import UNREVIEWED, KeyId, parse_key_id, request_digits, to_job_key_id, to_month
 from sluicegate.schemas.titles import title_key
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
@@ -50,6 +56,7 @@ from sluicegate.streams.keys.request import (
     CHANNEL_MARK,
     ENDPOINT_FILE,
     INSTANCE_ENDPOINT_FILE,
+    NOT_A_READER,
     PATH,
     WINDOW_MS,
     ErasureResult,
@@ -57,6 +64,7 @@ from sluicegate.streams.keys.request import (
     KeyRefused,
     KeyRequest,
     KeyResponse,
+    ReadableGrounds,
     Seed,
     SignedRequest,
     StoreCopy,
@@ -69,6 +77,7 @@ from sluicegate.streams.keys.request import (
 )
 from sluicegate.streams.keys.seeds import SeedSource, cache_seeds
 from sluicegate.streams.keys.store import KeysMissing
+from sluicegate.streams.keys.vouchers import make_voucher
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
 
@@ -78,7 +87,7 @@ REQUESTS_PER_CALLER_MAX: Final = 100_000
 VERBS: Final[dict[str, tuple[str, ...]]] = {
     "agent": ("key",),
     "pool": ("key", "keys"),
-    "person": ("key", "titles"),
+    "person": ("key", "titles", "readable"),
     "model": ("key",),
     **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
@@ -96,6 +105,7 @@ _KEEP_ALIVE_STATUSES: Final = (HTTPStatus.OK, HTTPStatus.GONE, HTTPStatus.NOT_FO
 _STATUS_BY_CODE: Final = {
     "malformed": HTTPStatus.BAD_REQUEST,
     "not_yours": HTTPStatus.FORBIDDEN,
+    NOT_A_READER: HTTPStatus.FORBIDDEN,
     "not_current": HTTPStatus.FORBIDDEN,
     "not_viewed": HTTPStatus.FORBIDDEN,
     "too_many": HTTPStatus.TOO_MANY_REQUESTS,
@@ -115,12 +125,18 @@ class KeyResponder:
         clock: Callable[[], int] = now_ms,
         may_hold_seeds: Callable[[str], bool] = lambda _: False,
         asks_model: Callable[[str, str], bool] = lambda _request, _model: False,
+        *,
+        check_grounds: Callable[[str, Collection[str]], Readable] = lambda _by, _grounds: Readable(),
+        voucher_key: bytes | None = None,
     ) -> None:
         """``verifiers`` finds the public key of a caller, such as ``agent/ID``.
 
         ``may_hold_seeds`` takes an agent's id, and returns whether the policy lets that agent have seeds.
         ``asks_model`` takes the ids of a request and a model, and returns whether the request is open for that model.
+        ``check_grounds`` is `GroundChecker.check`, and ``voucher_key`` is the key with which the gate makes vouchers.
+        Without them, people and pools get no keys.
         """
+        self._check_grounds, self._voucher_key = check_grounds, voucher_key
         self._may_hold_seeds, self._asks_model = may_hold_seeds, asks_model
         self._manager, self._tenant, self._verifiers = manager, tenant, verifiers
         self._has_viewed, self._get_key_ids, self._clock = has_viewed, get_key_ids, clock
@@ -148,12 +164,16 @@ class KeyResponder:
         if request.verb == "backup":
             return StoreCopy(self._manager.backup())
         if request.verb == "titles":
-            return self._collect_title_keys(request.key_ids)
+            readable = self._check_grounds(signed.by, request.grounds) if kind == "person" else Readable(reads_all=True)
+            return self._collect_title_keys(request, readable)
+        if request.verb == "readable":
+            readable = self._check_grounds(signed.by, request.grounds)
+            return ReadableGrounds(request.grounds if readable.reads_all else [*readable.key_ids])
         if request.verb == "keys":
             return self._collect_job_keys(name, request)
         if request.verb != "erase":
             with_seed = kind == "agent" and (self._is_from_agent_api(signed) or self._may_hold_seeds(name))
-            return self._issue_key(kind, name, request, with_seed=with_seed)
+            return self._issue_key(signed.by, request, with_seed=with_seed)
         if MEMBER_SEPARATOR in signed.by:  # neither `revoke` nor a backup can undo an erasure with a stolen key
             raise KeyRefused("not_yours", "an enrolled operator may not erase; do it on the host that enrolled you")
         if request.erasure is None:
@@ -178,8 +198,9 @@ class KeyResponder:
             return False
         return self._authenticate(signed.via, signed.question, signed.via_signature) == ("pool", AGENT_POOL)
 
-    def _issue_key(self, kind: str, name: str, request: KeyRequest, *, with_seed: bool) -> KeyResponse | Seed:
+    def _issue_key(self, by: str, request: KeyRequest, *, with_seed: bool) -> KeyResponse | Seed:
         """Return the requested key or seed, or raise KeyRefused. A key for a reviewer is recorded in the log."""
+        kind, name = parse_principal(by)
         try:
             key_id = parse_key_id(request.key_id)
         except SealingError as error:
@@ -192,11 +213,12 @@ class KeyResponder:
         if kind == "agent":
             self._check_agent(name, key_id, request)
         elif kind == "pool":
-            _check_pool(name, key_id, request)
+            self._check_pool(name, key_id, next(iter(request.grounds), ""), request)
         elif kind == "model":
             self._check_model(name, key_id, request)
         else:
-            self._check_person(name, key_id, request)
+            self._check_named_request(name, key_id, request)
+            self._check_reader(by, request)
         get_seed = self._share_seeds()
         key = KeyResponse(derive_key(key_id, get_seed, request.create))
         if with_seed and key_id.trigger is None:
@@ -219,20 +241,20 @@ class KeyResponder:
 
     def _collect_job_keys(self, pool: str, request: KeyRequest) -> KeyBatch:
         batch, get_seed = KeyBatch({}), self._share_seeds()
-        for text in request.key_ids:
+        for text, voucher in zip(request.key_ids, request.grounds, strict=False):
             with suppress(SealingError, KeysMissing):  # one key that is gone or refused must not delay the other jobs
                 key_id = parse_key_id(text)
-                _check_pool(pool, key_id, request)
+                self._check_pool(pool, key_id, voucher, request)
                 if key_id.tenant == self._tenant:
                     batch.keys[text] = derive_key(key_id, get_seed)
         return batch
 
-    def _collect_title_keys(self, key_ids: list[str]) -> TitleKeys:
-        title_keys, get_seed = TitleKeys({}, self._manager.generation()), self._share_seeds()
-        for text in key_ids:
+    def _collect_title_keys(self, request: KeyRequest, readable: Readable) -> TitleKeys:
+        title_keys, get_seed = TitleKeys({}, self._manager.generation() + readable.stamp), self._share_seeds()
+        for text, ground in zip_longest(request.key_ids, request.grounds, fillvalue=""):
             with suppress(SealingError, KeysMissing):  # one key that is gone must not hide the other titles
                 key_id = parse_key_id(text)
-                if key_id.tenant == self._tenant and not key_id.request:
+                if key_id.tenant == self._tenant and not key_id.request and readable.opens(ground, text):
                     title_keys.keys[text] = title_key(derive_key(key_id, get_seed))
         return title_keys
 
@@ -277,9 +299,9 @@ class KeyResponder:
     def _check_model(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
         if key_id.request or not self._asks_model(request.request_id or "", name):
             raise KeyRefused("not_yours", f"`{request.key_id}` is not the key of an open request for model `{name}`")
-        self._check_person(name, key_id, request)
+        self._check_named_request(name, key_id, request)
 
-    def _check_person(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
+    def _check_named_request(self, name: str, key_id: KeyId, request: KeyRequest) -> None:
         request_id = request.request_id
         if not request_id or request.create or request.key_id not in self._get_key_ids(request_id):
             raise KeyRefused("not_yours", f"`{request.key_id}` is not a key of the approval request that you named")
@@ -287,14 +309,21 @@ class KeyResponder:
             text = f"`{name}` has not viewed the output of request `{request_id[:80]}`; view it first"
             raise KeyRefused("not_viewed", text)
 
+    def _check_reader(self, by: str, request: KeyRequest) -> None:
+        request_id = request.request_id or ""
+        if not self._check_grounds(by, [request_id]).opens(request_id, request.key_id):
+            raise KeyRefused(NOT_A_READER, f"you may not decide request `{request_id[:80]}`, so you cannot read it")
 
-def _check_pool(name: str, key_id: KeyId, request: KeyRequest) -> None:
-    if name == AGENT_POOL:  # an agent API reads the results of all agents, also of those without a token
-        raise KeyRefused("not_yours", f"pool `{name}` gets no keys; an agent API asks in the name of the agent")
-    if key_id.request not in ("", UNREVIEWED) or request.create:
-        raise KeyRefused(
-            "not_yours", f"`{request.key_id}` is not the key of a job, and pool `{name}` gets no other keys"
-        )
+    def _check_pool(self, name: str, key_id: KeyId, voucher: str, request: KeyRequest) -> None:
+        if name == AGENT_POOL:  # an agent API reads the results of all agents, also of those without a token
+            raise KeyRefused("not_yours", f"pool `{name}` gets no keys; an agent API asks in the name of the agent")
+        if key_id.request not in ("", UNREVIEWED) or request.create:
+            raise KeyRefused(
+                "not_yours", f"`{request.key_id}` is not the key of a job, and pool `{name}` gets no other keys"
+            )
+        master, job_key_id = self._voucher_key, to_job_key_id(key_id.text)
+        if master is None or not compare_digest(voucher.encode(), make_voucher(master, name, job_key_id).encode()):
+            raise KeyRefused("not_yours", f"pool `{name}` has no grant for `{job_key_id}`; send the grant's voucher")
 
 
 class NonceCache:

@@ -14,6 +14,7 @@ titles gets the payload values that appear in those titles.
 
 from __future__ import annotations
 
+from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import quote
@@ -122,12 +123,16 @@ class NotificationBuilder:
         opened = self._get_opened_event(notification.request_id or "")
         return 0 if opened is None else opened.at_ms
 
-    def get_sealed_title(self, notification: Notification) -> Sealed | None:
-        """Return the encrypted title of a notification's job. Return None if the notification must not name the job."""
+    def get_sealed_title(self, notification: Notification, queues: Collection[str]) -> Sealed | None:
+        """Return the encrypted title of a notification's job, or None if a channel for these queues must not get it."""
         state = self._requests.get(notification.request_id or "") if notification.topic else None
+        if state is None or state.opened is None or not state.opened.asks_queue:
+            return None
+        if state.has_known_queue and set(queues).isdisjoint(state.queues):
+            return None
         # An edited job gets no title. The old title describes something that was not approved, and the new title would
         # tell a second reviewer what the first reviewer has changed.
-        return None if state is None or state.is_edited else state.title
+        return None if state.is_edited else state.title
 
     def _get_opened_event(self, request_id: str) -> RequestOpened | None:
         state = self._requests.get(request_id)

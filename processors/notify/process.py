@@ -155,6 +155,7 @@ class ChannelOutbox:
         self.is_busy = False
         """Whether an event has left the queue and is not finished yet."""
         self.wants_titles = entry.titles
+        self.named_queues = {queue for selection in entry.tell for queue in selection.queues or ()}
         self.failures = 0
         self.trouble = ""
         self._backoff_sec = 0.0
@@ -459,7 +460,9 @@ class NotifyService:
         while attempt < attempts_max and rejections < self._retry.attempts_max:
             attempt += 1
             await outbox.wait_for_backoff()
-            outgoing = await self._titles.add_title(notification) if outbox.wants_titles else notification
+            outgoing = notification
+            if outbox.wants_titles:
+                outgoing = await self._titles.add_title(notification, outbox.named_queues)
             async with outbox.send_lock:
                 notice = self._build_notice(outbox, notice_id, subject, "intended", attempt, notification.cause)
                 notice = msgspec.structs.replace(notice, request_id=notification.request_id, ref=ref)

@@ -156,7 +156,10 @@ class ChannelEntry(StrictModel):
     tell: Annotated[list[FilterEntry], Field(min_length=1)]
     """The filters. The channel receives a notification that matches at least one filter."""
     titles: bool = False
-    """Whether messages name jobs by their titles. Titles contain payload values, which cannot be erased once sent."""
+    """Whether messages name jobs by their titles. Titles contain payload values, which cannot be erased once sent.
+
+    The titles of a queue in `reviewers.yaml` are sent only if `tell` names that queue.
+    """
 
     @model_validator(mode="after")
     def _check_one_target(self) -> Self:

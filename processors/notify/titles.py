@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -30,9 +31,12 @@ class TitleResolver:
         self._builder, self._reader = builder, reader
         self._retry_at = 0.0
 
-    async def add_title(self, notification: Notification) -> Notification:
-        """Return the notification with its job's title; unchanged if there is none or the key service is down."""
-        sealed = self._builder.get_sealed_title(notification)
+    async def add_title(self, notification: Notification, queues: Collection[str] = ()) -> Notification:
+        """Return the notification with its job's title; unchanged if there is none or the key service is down.
+
+        ``queues`` are those that the channel names. It does not get the titles of other teams.
+        """
+        sealed = self._builder.get_sealed_title(notification, queues)
         if sealed is None or time.monotonic() < self._retry_at:
             return notification
         try:

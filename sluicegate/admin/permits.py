@@ -7,7 +7,7 @@ docs/guides/permits.md.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -93,17 +93,28 @@ def read_permit_events(settings: Settings, user: str, now_ms: int) -> list[Event
 
 
 def list_permits(
-    events: Iterable[Event], policy: CompiledPolicy, control: ControlState, titles: TitleReader, now_ms: int
+    events: Iterable[Event],
+    policy: CompiledPolicy,
+    control: ControlState,
+    titles: TitleReader,
+    now_ms: int,
+    may_read: Callable[[PermitGiven | PermitOffered], bool] = lambda _: True,
 ) -> list[PermitStatus]:
-    """Return the permits, and the offers that can still be taken; the latest first."""
+    """Return the permits, and the offers that can still be taken; the latest first.
+
+    A caller whose ``titles`` decrypt more than its user may read passes ``may_read``, which selects the permits whose
+    subjects are shown.
+    """
     states = [(view, _find_state(view, policy, control, now_ms)) for view in fold_permits(events)]
     listed = [(view, state) for view, state in states if state == "offered" or isinstance(view.terms, PermitGiven)]
-    offers = open_offers([view.terms.offered_scopes for view, _ in listed], titles)
+    offers = open_offers(
+        [view.terms.offered_scopes for view, _ in listed], titles, [view.terms.permit_id for view, _ in listed]
+    )
     return [
         PermitStatus(
             **{name: getattr(view.terms, name) for name in _COPIED_FIELDS},
             state=state,
-            scopes=scopes,
+            scopes=scopes if may_read(view.terms) else open_offers([view.terms.offered_scopes], None)[0],
             given_by=tuple(view.terms.given_by) if isinstance(view.terms, PermitGiven) else (),
             is_from_user=isinstance(view.terms, PermitGiven) and view.terms.is_from_user,
             use_count=view.uses[-1].uses if view.uses else 0,

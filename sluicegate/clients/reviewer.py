@@ -17,13 +17,14 @@ import json
 import os
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 import rfc8785
 from msgspec.structs import replace
 
 from sluicegate.clients.desk.permits import complete_permit
-from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text
+from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text, withhold
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
 from sluicegate.clients.signing import AsyncClient
@@ -39,6 +40,7 @@ from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.folder import load_person_signer
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
+from sluicegate.streams.keys.request import ReadableGrounds, split_into_batches
 from sluicegate.streams.keys.titles import create_title_reader
 from sluicegate.text.safe_text import escape_text
 
@@ -129,14 +131,14 @@ class Reviewer(DeskActions):
                 decrypted, which is faster.
 
         Returns:
-            The requests, oldest first.
+            The requests, oldest first. Those that you may not read are left out, unless `texts` is false.
 
         Raises:
             Unavailable: Kafka does not answer.
         """
         self.desk_view.refresh()
         views = self.desk_view.requests(queue, reader=self.person_id)
-        return self.with_texts(views) if texts else views
+        return [request for request in self.with_texts(views) if not request.is_withheld] if texts else views
 
     def with_texts(self, views: Iterable[Request]) -> list[Request]:
         """Return these requests with their decrypted texts. Your access to them is logged.
@@ -145,13 +147,35 @@ class Reviewer(DeskActions):
             views: Requests that were listed without texts.
 
         Returns:
-            The same requests with their texts.
+            The same requests with their texts. Those that you may not read have `is_withheld` instead.
 
         Raises:
             Unavailable: Kafka does not answer.
         """
-        requests = [self.desk_view.find(view.request_id, self.keys, reader=self.person_id) for view in views]
+        listed = list(views)
+        withheld_ids = self._find_withheld_ids([view.request_id for view in listed])
+        requests = [
+            withhold(view)
+            if view.request_id in withheld_ids
+            else self.desk_view.find(view.request_id, self.keys, reader=self.person_id)
+            for view in listed
+        ]
         return [self._record_look(request) for request in requests if request is not None]
+
+    def _find_withheld_ids(self, request_ids: list[str]) -> set[str]:
+        """Ask about many requests at once, because the key service reads the log to its end before each refusal."""
+        withheld_ids: set[str] = set()
+        if len(request_ids) > 1 and self._settings.sealing != NONE:
+            with suppress(SluicegateError):  # each request then says why it cannot be shown
+                for batch in split_into_batches(request_ids):
+                    readable = self._get_key_client().request(ReadableGrounds, verb="readable", grounds=batch)
+                    withheld_ids |= set(batch).difference(readable.grounds)
+        return withheld_ids
+
+    def _get_key_client(self) -> KeyClient:
+        with self._lock:
+            self._key_client = self._key_client or create_key_client(self._settings, self._signer)
+            return self._key_client
 
     def show(self, request_id: str, *, texts: bool = True) -> Request:
         """Return one request, open or closed.
@@ -161,7 +185,7 @@ class Reviewer(DeskActions):
             texts: Whether to decrypt its texts; the log records that you got them.
 
         Returns:
-            The request.
+            The request. If you may not read it, it has `is_withheld` in place of its texts.
 
         Raises:
             BadInput: There is no request with this id.
@@ -172,7 +196,8 @@ class Reviewer(DeskActions):
         return self._record_look(request) if texts else request
 
     def _record_look(self, request: Request) -> Request:
-        self.record_access(request.request_id, whole=request.whole, once=True)
+        if not request.is_withheld:
+            self.record_access(request.request_id, whole=request.whole, once=True)
         return request
 
     def _get_request(self, request_id: str, *, texts: bool = True) -> Request:
@@ -530,7 +555,7 @@ class Reviewer(DeskActions):
             maximum = wide if wide and permit.conversation_only and permit.scopes == wide.scopes else request.permit
             verdict.permit = complete_permit(permit, maximum, request.offered_scopes)
         verdict.error_class, verdict.severity = error_class, severity
-        if edits:
+        if edits and not request.is_withheld:  # otherwise the desk refuses the verdict, and says why
             self._add_edits(verdict, edits)
         if shown_whole is False:
             verdict.shown_whole = False
@@ -568,12 +593,12 @@ class Reviewer(DeskActions):
         """Return the keyring for a request's texts. Call `record_access` before you show what you decrypt with it."""
         if self._settings.sealing == NONE:
             return NoKeyring()
+        client = self._get_key_client()
         with self._lock:
-            self._key_client = self._key_client or create_key_client(self._settings, self._signer)
             if request_id not in self._keyrings:
                 while len(self._keyrings) >= KEYRINGS_MAX:
                     del self._keyrings[next(iter(self._keyrings))]
-                self._keyrings[request_id] = ServiceKeyring(self._key_client, request_id=request_id, records_looks=True)
+                self._keyrings[request_id] = ServiceKeyring(client, request_id=request_id, records_looks=True)
             return self._keyrings[request_id]
 
     def _add_edits(self, verdict: Verdict, edits: Mapping[str, Any]) -> None:

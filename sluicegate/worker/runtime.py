@@ -56,6 +56,7 @@ from sluicegate.streams.keys.folder import load_pool_signer
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.keyrings import WORKER_KEY_TIMEOUT_SEC, create_keyring, prefetch_keys
 from sluicegate.streams.keys.logins import build_kafka_config
+from sluicegate.streams.keys.vouchers import get_voucher
 from sluicegate.streams.losses.check import check_before_start
 from sluicegate.streams.losses.offset_file import OffsetFile
 from sluicegate.streams.process.deadline import Deadline
@@ -168,11 +169,16 @@ class Worker:
         self._codec = Codec(get_registry(settings.registry_url))
         self._gates: Mapping[str, Verifier] = {}
         self._keys = create_keyring(
-            settings, lambda: load_pool_signer(settings, pool), timeout_sec=WORKER_KEY_TIMEOUT_SEC
+            settings,
+            lambda: load_pool_signer(settings, pool),
+            timeout_sec=WORKER_KEY_TIMEOUT_SEC,
+            find_voucher=self._find_voucher,
         )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._parts = PartWriter(settings, self._user, self._keys, self._codec)
         self._running: dict[str, Attempt] = {}
+        self._judged_vouchers: dict[str, str] = {}
+        """The vouchers of the grants that are being judged, by key id."""
         self._turns = AgentTurns()
         self._revocations_due_at = 0.0
         self._finished = ResultQueue()
@@ -537,8 +543,8 @@ class Worker:
         free_slots = self.jobs_max - len(self._running)
         first = list(islice(candidates, free_slots))
         # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
-        next_grants = [waiting.grant for waiting in first if waiting.grant]
-        prefetch_keys(self._keys, [key_id for grant in next_grants for key_id in self._events.list_key_ids(grant)])
+        self._judged_vouchers = self._collect_vouchers(first)
+        prefetch_keys(self._keys, self._judged_vouchers)
         # Only a worker that may start a job needs a fresh control state.
         control, now_ms = source.current(), self._clock_ms()
         # New ids go into their own map, so they are forgotten if the commit fails and the grants are judged again.
@@ -561,8 +567,26 @@ class Worker:
         *,
         has_slot: bool = True,
     ) -> Judgement | None:
+        self._judged_vouchers = self._collect_vouchers([waiting])
         worker_args = self._settings.tenant, self.pool, self._gates, self._keys, self._handlers
         return judge_waiting_grant(waiting, now_ms, seen, control, *worker_args, has_slot=has_slot)
+
+    def _collect_vouchers(self, grants: list[WaitingGrant]) -> dict[str, str]:
+        return {
+            key_id: get_voucher(waiting.record.headers)
+            for waiting in grants
+            if waiting.grant is not None
+            for key_id in self._events.list_key_ids(waiting.grant)
+        }
+
+    def _find_voucher(self, key_id: str) -> str:
+        """Return the voucher for a key of a job that is being judged or is running. The jobs' threads call this too."""
+        if voucher := self._judged_vouchers.get(key_id):
+            return voucher
+        for attempt in self._running.copy().values():
+            if key_id in self._events.list_key_ids(attempt.grant):
+                return get_voucher(attempt.headers)
+        return ""
 
     def _launch(self, waiting: WaitingGrant, start: Start, started_ms: int, control: WorkerControl) -> None:
         """Start the handler, unless its start-by time passed or an operator stopped the job during the commit."""

@@ -55,7 +55,7 @@ SERVICES: Final = {
         Service("workflows", _STEP, 4, ("agent_master", "payload_keys")),
         Service("timers", "processors.run:start_timers", 5),
         Service("oversight", "processors.run:start_oversight", 6, ("names_key",)),
-        Service("keys", "processors.run:start_keys", 7, ("agent_master",)),
+        Service("keys", "processors.run:start_keys", 7, ("agent_master", "names_key")),
         Service("projector", "processors.run:start_projector", 8),
         Service("web", "web.process:start_web", 9, ("names_key",), is_required=False),
         Service("api", "coding_agents.endpoints:start_api", 10, is_required=False),

@@ -217,7 +217,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
     _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
     _define_topic(AUDITS, "agent", "gate", "reviewer web oversight", "AuditDrawn Finding ProbeDrawn"),
-    _define_topic(PERMITS, "agent", "gate", "reviewer web", "PermitOffered PermitGiven PermitUsed PermitEnded"),
+    _define_topic(PERMITS, "agent", "gate", "reviewer web keys", "PermitOffered PermitGiven PermitUsed PermitEnded"),
     _define_topic(
         REQUESTS,
         "desk",

@@ -25,7 +25,7 @@ from sluicegate.schemas.payload import NONE
 from sluicegate.schemas.sealing import Keyring, LeafKeyring, NoKeyring
 from sluicegate.streams.keys.client import TIMEOUT_SEC, KeyClient, create_key_client
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.request import KeyBatch, KeyRefused, KeyResponse, Seed, split_key_ids
+from sluicegate.streams.keys.request import KeyBatch, KeyRefused, KeyResponse, Seed, split_into_batches
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -53,6 +53,7 @@ def create_keyring(
     retry_sec: float = 0.0,
     timeout_sec: float = TIMEOUT_SEC,
     via: Signer | None = None,
+    find_voucher: Callable[[str], str] | None = None,
 ) -> Keyring:
     """Create the keyring of one principal: keys from the key service, or no encryption if that is off.
 
@@ -62,7 +63,7 @@ def create_keyring(
     if settings.sealing == NONE:
         return NoKeyring()
     client = create_key_client(settings, signer() if callable(signer) else signer, timeout_sec, via)
-    return ServiceKeyring(client, may_create=may_create, retry_sec=retry_sec)
+    return ServiceKeyring(client, may_create=may_create, retry_sec=retry_sec, find_voucher=find_voucher)
 
 
 def prefetch_keys(keys: Keyring, key_ids: Iterable[str]) -> None:
@@ -84,6 +85,7 @@ class ServiceKeyring(LeafKeyring):
         may_create: bool = False,
         request_id: str | None = None,
         records_looks: bool = False,
+        find_voucher: Callable[[str], str] | None = None,
         retry_sec: float = 0.0,
     ) -> None:
         """Create a keyring that fetches its keys through ``client``.
@@ -93,11 +95,13 @@ class ServiceKeyring(LeafKeyring):
             may_create: Lets an agent create its keys for a new month.
             request_id: The approval request that a person is reading.
             records_looks: As in `KeyIssued`.
+            find_voucher: For a pool: returns the voucher for a key id.
             retry_sec: How long to retry a request that gets no answer. With 0, further requests fail at once for a
                 short time, so that a caller with many keys does not wait for a timeout on each.
         """
         self._client, self._retry_sec_max = client, retry_sec
         self._may_create, self._request_id, self._records_looks = may_create, request_id, records_looks
+        self._find_voucher = find_voucher
         self._last_failure: tuple[float, str] = (0.0, "")
         """When the service may be asked again after a failure, and that failure's message."""
         self._lock = threading.Lock()
@@ -120,9 +124,11 @@ class ServiceKeyring(LeafKeyring):
         needed = [key_id for key_id in dict.fromkeys(key_ids) if key_id and self._find_cached(key_id, now) is None]
         if len(needed) < 2 or now < self._last_failure[0]:
             return
-        for batch in split_key_ids(needed):
+        for pairs in split_into_batches((key_id, self._list_grounds(key_id)) for key_id in needed):
+            batch = [key_id for key_id, _ in pairs]
+            grounds = [ground for _, own in pairs for ground in own]
             try:
-                keys = self._client.request(KeyBatch, verb="keys", key_ids=batch).keys
+                keys = self._client.request(KeyBatch, verb="keys", key_ids=batch, grounds=grounds).keys
             except Unavailable as error:
                 self._last_failure = time.monotonic() + RETRY_DELAY_SEC, str(error)
                 _LOGGER.warning("cannot get %d keys: %s", len(batch), error)
@@ -132,6 +138,9 @@ class ServiceKeyring(LeafKeyring):
             with self._lock:
                 for key_id, key in keys.items():
                     _remember(self._cache, key_id, key, now + CACHE_TTL_SEC)
+
+    def _list_grounds(self, key_id: str) -> list[str]:
+        return [] if self._find_voucher is None else [self._find_voucher(key_id)]
 
     def _get_key(self, key_id: str, *, create: bool) -> bytes:
         now = time.monotonic()
@@ -181,6 +190,7 @@ class ServiceKeyring(LeafKeyring):
                 return self._client.request(
                     KeyResponse,
                     key_id=key_id,
+                    grounds=self._list_grounds(key_id),
                     create=create,
                     request_id=self._request_id,
                     records_looks=self._records_looks,

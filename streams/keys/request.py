@@ -21,7 +21,7 @@ import secrets
 import socket
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from typing import Annotated, Final, Literal
+from typing import Annotated, Final, Literal, TypeVar
 
 import msgspec
 
@@ -32,6 +32,9 @@ from sluicegate.schemas.key_tree import SEED_BYTES, leaf
 from sluicegate.schemas.payload import join_framed
 from sluicegate.streams.keys.identity import Signer
 
+T = TypeVar("T")
+NOT_A_READER: Final = "not_a_reader"
+"""The error code for a person who may not read the request that they have named."""
 ENDPOINT_FILE: Final = "keys-endpoint"
 """The file in the run folder with the address of the key service that started last."""
 INSTANCE_ENDPOINT_FILE: Final = "run/keys.{}.endpoint"
@@ -39,7 +42,7 @@ INSTANCE_ENDPOINT_FILE: Final = "run/keys.{}.endpoint"
 PATH: Final = "/key"
 BODY_BYTES_MAX: Final = 16_384
 BATCH_BYTES_MAX: Final = BODY_BYTES_MAX // 2
-"""Maximum size of the key ids in one request; the rest is room for base64 and the signature."""
+"""Maximum size of the key ids and grounds in one request; the rest is room for base64 and the signature."""
 NONCE_CHARS_MIN: Final = 16
 NONCE_CHARS_MAX: Final = 64
 CHANNEL_MARK: Final = "sg-to:"
@@ -56,7 +59,7 @@ class KeyRefused(SealingError):
         self.code = code
 
 
-Verb = Literal["key", "keys", "seed", "titles", "status", "erase", "backup"]
+Verb = Literal["key", "keys", "seed", "titles", "readable", "status", "erase", "backup"]
 
 
 class Erasure(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -81,6 +84,9 @@ class Erasure(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
     """A request to the key service. ``request_id`` is the approval request that a person is viewing.
 
+    ``grounds`` says why the caller may have each of ``key_ids``, or the one ``key_id``. A pool gives the vouchers of
+    its grants. A person who asks for titles gives the ids of their requests or permits.
+
     Defaults are not sent, so that an older service understands a request for a key.
     """
 
@@ -88,6 +94,7 @@ class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     verb: Verb = "key"
     key_id: str = ""
     key_ids: list[str] = []
+    grounds: list[str] = []
     erasure: Erasure | None = None
     create: bool = False
     request_id: str | None = None
@@ -113,13 +120,19 @@ class KeyBatch(msgspec.Struct):
 
 
 class TitleKeys(msgspec.Struct):
-    """The keys of titles by the key id of their job, without those that are erased or missing.
+    """The keys of titles by the key id of their job, without those that are erased, missing or not the caller's.
 
-    ``generation`` changes when keys are erased or restored.
+    ``generation`` changes when keys are erased or restored, and when the rights of the person who asks change.
     """
 
     keys: dict[str, bytes]
     generation: str
+
+
+class ReadableGrounds(msgspec.Struct):
+    """The answer to `readable`: those of the named requests whose content the person may read."""
+
+    grounds: list[str]
 
 
 class Seed(msgspec.Struct, frozen=True):
@@ -231,16 +244,16 @@ def name_channel(connection: socket.socket, service_port: int) -> str:
     return f"{CHANNEL_MARK}{handshake[:12].hex() if handshake else service_port}:"
 
 
-def split_key_ids(key_ids: Iterable[str]) -> Iterator[list[str]]:
-    """Split key ids into batches that each fit into one request."""
-    batch: list[str] = []
+def split_into_batches(entries: Iterable[T]) -> Iterator[list[T]]:
+    """Split grounds, or pairs of a key id and its ground, into batches that each fit into one request."""
+    batch: list[T] = []
     used = 0
-    for key_id in key_ids:
-        size = len(msgspec.json.encode(key_id)) + 1
+    for entry in entries:
+        size = len(msgspec.json.encode(entry)) + 1
         if batch and used + size > BATCH_BYTES_MAX:
             yield batch
             batch, used = [], 0
-        batch.append(key_id)
+        batch.append(entry)
         used += size
     if batch:
         yield batch

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.schemas.errors import SluicegateError, Unavailable
@@ -18,7 +19,7 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title, TitleReader, open_title
 from sluicegate.streams.keys.client import KeyClient, create_key_client
 from sluicegate.streams.keys.identity import Signer
-from sluicegate.streams.keys.request import TitleKeys, split_key_ids
+from sluicegate.streams.keys.request import TitleKeys, split_into_batches
 
 if TYPE_CHECKING:
     from sluicegate.streams.settings import Settings
@@ -40,11 +41,11 @@ class ServiceTitles:
     def __init__(self, client: Callable[[], KeyClient]) -> None:
         self._client = cache(client)
 
-    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
+    def open(self, sealed: Sequence[Sealed], grounds: Sequence[str] = ()) -> list[Title | None]:
         """As `TitleReader.open`."""
         keys: dict[str, bytes] = {}
-        key_ids = {envelope.key_id for envelope in sealed if 0 < len(envelope.key_id) <= KEY_ID_CHARS_MAX}
-        for batch in split_key_ids(key_ids):
+        pairs = zip_longest([envelope.key_id for envelope in sealed], grounds, fillvalue="")
+        for batch in split_into_batches({pair for pair in pairs if 0 < len(pair[0]) <= KEY_ID_CHARS_MAX}):
             keys |= self._fetch_keys(batch).keys
         return [open_title(envelope, keys.get(envelope.key_id)) for envelope in sealed]
 
@@ -52,8 +53,9 @@ class ServiceTitles:
         """As `TitleReader.generation`."""
         return self._fetch_keys([]).generation
 
-    def _fetch_keys(self, key_ids: list[str]) -> TitleKeys:
+    def _fetch_keys(self, pairs: list[tuple[str, str]]) -> TitleKeys:
+        key_ids, grounds = [key_id for key_id, _ in pairs], [ground for _, ground in pairs]
         try:
-            return self._client().request(TitleKeys, verb="titles", key_ids=key_ids)
+            return self._client().request(TitleKeys, verb="titles", key_ids=key_ids, grounds=grounds)
         except SluicegateError as error:  # a refusal may be temporary, too: the service may be of an older version
             raise Unavailable(f"titles cannot be shown: {error}") from None

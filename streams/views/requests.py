@@ -159,6 +159,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     """The job's title after a reviewer's edit."""
     queues: list[str] = []
     """The queues it has been in; the last one is the current one."""
+    has_known_queue: bool = False
+    """Whether it arrived in a queue that `reviewers.yaml` listed."""
     renamed: dict[str, str] = {}
     """The current names of its queues that new policies have replaced."""
     expires_at_ms: int = 0
@@ -264,7 +266,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
             case RequestOpened():
                 self.opened, self.title = event, event.title or self.title
                 self.is_with_model, self.awaits_model = event.model_until_ms is not None, event.model_id is not None
-                self.queues, self.expires_at_ms = [event.queue], event.expires_at_ms
+                self._enter(event.queue)
+                self.has_known_queue, self.expires_at_ms = event.has_known_queue, event.expires_at_ms
                 self.escalates_at_ms = event.escalates_at_ms
                 self._add_history(event.at_ms, "opened", None, queue=event.queue, until_ms=event.expires_at_ms)
             case ProbeRevealed():
@@ -362,6 +365,7 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self._add_history(event.at_ms, action, event.by, event.reason, to=event.finding)
 
     def _apply_escalated(self, event: RequestEscalated) -> None:
+        self.has_known_queue |= bool(self.queues) and self.queues[0] in event.renamed
         self.queues, self.renamed = (
             rename_queues(self.queues, event.renamed),
             chain_renames(self.renamed, event.renamed),
@@ -662,6 +666,7 @@ class RequestsView:
             second.second_review_draw = event
             second.excluded_reviewers = first.excluded_reviewers
             second.title = first.title
+            second.queues = [*first.queues]  # as at the desk, the people of all these queues may decide
             second.copy_first_request(first.request)
             self._commit(second)
         self._commit(first)

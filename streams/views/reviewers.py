@@ -136,6 +136,10 @@ class ReviewerStats(msgspec.Struct):
             and (not delegation.queues or queue in delegation.queues)
         ]
 
+    def list_delegations_to(self, person: str, now_ms: int) -> tuple[Delegation, ...]:
+        """The delegations by which a person acts for others at a time."""
+        return tuple(one for one in self._delegations if one.person == person and one.until_ms > now_ms)
+
     def on_verdict(self, event: VerdictAccepted, reading_ms: int | None) -> None:
         """Process an accepted verdict, with the reading time if it is known."""
         state = self._people.setdefault(event.approver_id, _ReviewerState())
@@ -170,7 +174,7 @@ class ReviewerStats(msgspec.Struct):
             rests_until_ms=rests_until_ms if rests_until_ms > now_ms else None,
             sent_by_desk=state.mandatory_break_until_ms > now_ms,
             deputies=tuple(delegation for delegation in active if delegation.absent == person),
-            acts_for=tuple(delegation for delegation in active if delegation.person == person),
+            acts_for=self.list_delegations_to(person, now_ms),
             decisions=state.decisions,
             approvals=state.approvals,
             approvals_in_a_row=state.approvals_in_a_row if now_ms - state.approved_at_ms < STREAK_GAP_MS else 0,

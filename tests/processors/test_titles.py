@@ -59,6 +59,7 @@ from tests.support.worlds.erasure_world import (
     pay,
     verify_with_changed_event,
 )
+from tests.support.worlds.key_access import KeyAccess
 from tests.support.worlds.key_log import make_key_manager
 from tests.support.worlds.world import CODEC, TENANT, policy_files
 
@@ -125,7 +126,14 @@ class TitleWorld:
     def __init__(self, folder: Path) -> None:
         self.world: ErasureWorld = make_erasure_world(folder, title="Pay {amount} to {to}")
         self.ledger = make_key_manager(self.world.store, [])
-        answers = KeyResponder(self.ledger, TENANT, lambda by: HmacKey(by, bytes(32)), lambda *_: False, lambda _: ())
+        answers = KeyResponder(
+            self.ledger,
+            TENANT,
+            lambda by: HmacKey(by, bytes(32)),
+            lambda *_: False,
+            lambda _: (),
+            check_grounds=KeyAccess(self.world).check,
+        )
         self.service = KeyService(answers, folder)
         self.away, self.now_sec = False, 0.0
         self.reader = ServiceTitles(self.client)
@@ -253,8 +261,9 @@ def test_who_reads_titles_reads_no_payload(title_world: TitleWorld) -> None:
     """The web UI, notify and reviewers get the key of a title, and not that of its job. Others get neither here."""
     pay(title_world.world)
     payload = title_world.world.request("j1").payload
+    named: dict[str, Any] = {"key_ids": [payload.key_id], "grounds": [title_world.world.request("j1").request_id]}
     for by in ("web/web", "notify/notify", "person/ken"):
-        key = title_world.client(by).request(TitleKeys, verb="titles", key_ids=[payload.key_id]).keys[payload.key_id]
+        key = title_world.client(by).request(TitleKeys, verb="titles", **named).keys[payload.key_id]
         with pytest.raises(SealingError):
             open_with(key, payload)
         with pytest.raises(KeyRefused):
@@ -263,6 +272,36 @@ def test_who_reads_titles_reads_no_payload(title_world: TitleWorld) -> None:
         ServiceTitles(lambda: title_world.client("agent/other")).generation()
     with pytest.raises(Unavailable, match="may not ask"):
         ServiceTitles(lambda: title_world.client("operator/olga")).generation()
+
+
+def test_a_reviewer_gets_only_the_titles_of_their_requests(title_world: TitleWorld) -> None:
+    """Rosa owns the agent. A request that Ken may read does not open the title of another job."""
+    world = title_world.world
+    pay(world)
+    pay(world, "denied", amount=999)
+    sealed = [event.title for event in world.events("job.decisions", Decision) if event.title]
+
+    def read(by: str, ground: str) -> list[str | None]:
+        return list(map(line_of, ServiceTitles(lambda: title_world.client(by)).open(sealed, [ground, ground])))
+
+    assert read("person/ken", world.request("j1").request_id) == [ASKED, None]
+    assert read("person/rosa", world.request("j1").request_id) == read("person/ken", "") == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("queues", "asks_queue", "line"),
+    [(["hr"], True, ASKED), (["it"], True, None), ([], True, None), (["hr"], False, None)],
+)
+def test_a_channel_gets_only_the_titles_of_the_queues_that_it_names(
+    title_world: TitleWorld, queues: list[str], asks_queue: bool, line: str | None
+) -> None:
+    """It gets none if the people of that queue may not decide the request."""
+    pay(title_world.world)
+    opened, builder = title_world.world.last("approval.events", RequestOpened), NotificationBuilder()
+    opened = msgspec.structs.replace(opened, queue="hr", has_known_queue=True, asks_queue=asks_queue)
+    notification = builder.build(opened, opened.cause)
+    assert notification is not None
+    assert asyncio.run(TitleResolver(builder, title_world.reader).add_title(notification, queues)).job_title == line
 
 
 def test_many_titles_are_opened_at_once(title_world: TitleWorld) -> None:

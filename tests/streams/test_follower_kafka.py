@@ -11,9 +11,10 @@ import pytest
 
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.reviewer import Reviewer
+from sluicegate.processors.keys.permit_index import PermitIndex
 from sluicegate.processors.keys.process import RequestIndex
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import Event, Sealed, ViewAccepted
+from sluicegate.schemas.events import Event, PermitGiven, PermitOffered, Sealed, ViewAccepted
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.kafka.client import Offsets, Publisher
 from sluicegate.streams.keys import folder as keys
@@ -27,6 +28,7 @@ from tests.support.fixtures.kafka import TenantFactory
 from tests.support.waiting import until
 from tests.support.worlds.clients_events import approval_request, journal, request_opened, resolved
 from tests.support.worlds.clients_world import WAIT_SEC, now_ms
+from tests.support.worlds.permit_world import run_under_users_permit
 from tests.support.worlds.world import CODEC
 
 pytestmark = pytest.mark.kafka
@@ -182,6 +184,19 @@ def test_the_key_service_knows_requests_and_views_after_a_restart(log: Log) -> N
         with closing(RequestIndex(log.settings)) as requests:
             assert (set(requests.get_key_ids("r1")), set(requests.get_key_ids("r2"))) == ({"k1"}, set())
             assert (requests.has_viewed("r1", "a"), requests.has_viewed("r1", "b")) == (True, False)
+
+
+def test_the_key_service_finds_offers_and_permits(log: Log) -> None:
+    """It sees one that was written just before it is asked, and a permit replaces its offer."""
+    world = run_under_users_permit()
+    offer = world.last("agent.permits", PermitOffered)
+    given = msgspec.structs.replace(
+        world.last("agent.permits", PermitGiven), permit_id=offer.permit_id, given_by=["ken"]
+    )
+    with closing(PermitIndex(log.settings, "keys")) as permits:
+        for event in (offer, given):
+            log.gate.publish("agent.permits", b"deployer", CODEC.encode(event), ())
+            assert permits.find([offer.permit_id, "unknown"]) == [event]
 
 
 def test_the_store_is_written_again_when_the_disk_has_room(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -177,7 +177,7 @@ class Keys:
             raise Unavailable("no key service")
         return self.are
 
-    def open(self, sealed: Sequence[Sealed]) -> list[Title | None]:
+    def open(self, sealed: Sequence[Sealed], grounds: Sequence[str] = ()) -> list[Title | None]:
         return KeyringTitleReader(NoKeyring()).open(sealed) if self.generation() == "there" else [None] * len(sealed)
 
 

@@ -2,3 +2,4 @@
 people:
   - { id: me, name: "Me", roles: [approver, lead] }  # yours: your name
   - { id: its-owner, name: "Its Owner" }
+read_all_roles: [lead]  # you also see the jobs that needed no approval

@@ -12,6 +12,9 @@ people:
     name: "Mei Tanaka"
     roles: [approver, lead]
 
+# These three are one team, so each reads all jobs. Without this line, people read only what they may decide.
+read_all_roles: [approver]
+
 # Requests that a queue does not decide in time move to the queue in `escalates_to`.
 queues:
   ops-approvers:

@@ -198,7 +198,9 @@ def show(
     else:
         out.print_json(approval_request)
         print_request(out, approval_request, next_queue)
-    if approval_request.outcome is None:
+    if approval_request.is_withheld:
+        out.suggest("sluicegate approvals list --next")
+    elif approval_request.outcome is None:
         # People paste this command, and the first choice for a held output would release its secret.
         choices = sorted(approval_request.choices, key=lambda choice: choice != "release_redacted")
         choice = f" --choice {choices[0]}" if choices else ""

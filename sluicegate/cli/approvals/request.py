@@ -60,10 +60,13 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
 
     ``next_queue`` is the queue to which the request escalates at its deadline, if it does.
     """
-    from sluicegate.clients.desk.request import is_model_sign_off
+    from sluicegate.clients.desk.request import WITHHELD_NOTICE, is_model_sign_off
 
     for name, value in _list_fields(request, next_queue):
         out.say(f"{name:13}{escape_line(value, 600)}")
+    if request.is_withheld:
+        out.say(WITHHELD_NOTICE)
+        return
     if request.effects:
         print_block(out, "what the gate found in the call", "\n".join(effect.text for effect in request.effects))
     for marked in request.marked:

@@ -33,8 +33,8 @@ class CachedTitle:
     For an encrypted title, `DeskTitles` sets ``title`` later, and clears it again if the title's key is erased.
     """
 
-    def __init__(self, sealed: Sealed) -> None:
-        self.sealed = sealed
+    def __init__(self, sealed: Sealed, state: RequestState) -> None:
+        self.sealed, self.request_id, self.queues = sealed, state.request_id, [*state.queues]
         self.title = open_title(sealed, None)
 
 
@@ -43,11 +43,14 @@ def _get_title(cached: CachedTitle | None) -> Title | None:
 
 
 def _reuse_or_cache_title(
-    cached: CachedTitle | None, sealed: Sealed | None, decrypt: Callable[[CachedTitle], None]
+    cached: CachedTitle | None, sealed: Sealed | None, state: RequestState, decrypt: Callable[[CachedTitle], None]
 ) -> CachedTitle | None:
-    if sealed is None or (cached is not None and cached.sealed == sealed):
+    if sealed is None:
         return cached
-    cached = CachedTitle(sealed)
+    # A title that the key service has refused may be readable now that its request is in another queue.
+    if cached is not None and cached.sealed == sealed and (cached.title is not None or cached.queues == state.queues):
+        return cached
+    cached = CachedTitle(sealed, state)
     if cached.title is None:
         decrypt(cached)
     return cached
@@ -66,8 +69,8 @@ class Entry:
     def update(self, state: RequestState, decrypt: Callable[[CachedTitle], None]) -> None:
         """Replace the state; ``decrypt`` is given each new encrypted title."""
         self._state, self._cached_view = state, None
-        self.title = _reuse_or_cache_title(self.title, state.title, decrypt)
-        self.edited_title = _reuse_or_cache_title(self.edited_title, state.edited_title, decrypt)
+        self.title = _reuse_or_cache_title(self.title, state.title, state, decrypt)
+        self.edited_title = _reuse_or_cache_title(self.edited_title, state.edited_title, state, decrypt)
 
     def get_view(self, now_ms: int, reader: str | None) -> Request | None:
         """Return the request as ``reader`` may see it now, without encrypted texts; None if it is not known yet."""
@@ -191,6 +194,7 @@ class Entry:
             escalates_at_ms=state.escalates_at_ms,
             escalations=state.escalations,
             queues=tuple(state.queues),
+            has_known_queue=state.has_known_queue,
             claims=_list_active_claims(state.claims, now_ms),
             snoozed=_list_active_claims(state.snoozed, now_ms),
             looks=_list_looks(state),

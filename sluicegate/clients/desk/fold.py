@@ -11,14 +11,14 @@ Many people can share one fold. Encrypted texts stay encrypted until a person de
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import Final
 
 import msgspec
 
 from sluicegate.clients.desk.entry import CachedTitle, Entry
-from sluicegate.clients.desk.request import ProbeResult, Request, SealedTexts, VerdictAnswer
+from sluicegate.clients.desk.request import ProbeResult, Request, SealedTexts, VerdictAnswer, withhold
 from sluicegate.schemas.events import (
     Alarmed,
     Cause,
@@ -41,10 +41,13 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import BY_PROBE
 from sluicegate.streams.contract.topics import VERDICTS
 from sluicegate.streams.views.requests import CLOSED_CACHED_MAX, RequestState, RequestsView
-from sluicegate.streams.views.reviewers import ReviewerRecord
+from sluicegate.streams.views.reviewers import Delegation, ReviewerRecord
 
 ANSWERS_KEPT_MAX: Final = 10_000
 """How many answers are kept; callers read theirs within seconds."""
+MayRead = Callable[[RequestState], bool]
+ContentRule = Callable[[str, Sequence[Delegation]], MayRead]
+"""Takes a person's id and the delegations to them, and returns a test of whether they may read a request's content."""
 
 
 class DeskFold(RequestsView):
@@ -56,6 +59,8 @@ class DeskFold(RequestsView):
         """``decrypt`` is given each encrypted title, and must not wait."""
         super().__init__("texts", closed_cached_max)
         self._decrypt = decrypt
+        self.content_rule: ContentRule | None = None
+        """A fold that has all titles needs this. One person's fold does not, because the key service applies it."""
         self._answers: OrderedDict[tuple[int, int], VerdictAnswer] = OrderedDict()
 
     def clear(self) -> None:
@@ -107,11 +112,29 @@ class DeskFold(RequestsView):
         """The desk's answer to this record of `approval.verdicts`; None if there is none yet."""
         return self._answers.get((partition, offset))
 
+    def _build_read_test(self, reader: str | None, now_ms: int) -> MayRead:
+        if reader is None or self.content_rule is None:
+            return lambda _: True
+        return self.content_rule(reader, self.people.list_delegations_to(reader, now_ms))
+
+    def _iter_views(self, states: Iterable[RequestState], now_ms: int, reader: str | None) -> Iterator[Request]:
+        """Yield requests as ``reader`` may see them. Every request that leaves the fold passes through here."""
+        may_read = self._build_read_test(reader, now_ms)
+        for state in states:
+            view = self._entries[state.request_id].get_view(now_ms, reader)
+            if view is not None:
+                yield view if may_read(state) else withhold(view)
+
+    def select_readable(self, reader: str, request_ids: Iterable[str] | None, now_ms: int) -> set[str]:
+        """The ids of those requests whose content ``reader`` may read. None stands for all that are in memory."""
+        may_read = self._build_read_test(reader, now_ms)
+        states = map(self.get, [*self.open_requests, *self.closed_requests] if request_ids is None else request_ids)
+        return {state.request_id for state in states if state is not None and may_read(state)}
+
     def open(self, *, queue: str | None = None, now_ms: int = 0, reader: str | None = None) -> list[Request]:
         """The open requests without encrypted texts, oldest first, as ``reader`` may see them (None: everything)."""
-        for_people = (name for name, state in self.open_requests.items() if not state.is_with_model)
-        views = [self._entries[request_id].get_view(now_ms, reader) for request_id in for_people]
-        return [view for view in views if view is not None and queue in (None, view.queue)]
+        for_people = (state for state in self.open_requests.values() if not state.is_with_model)
+        return [view for view in self._iter_views(for_people, now_ms, reader) if queue in (None, view.queue)]
 
     def closed(
         self, *, now_ms: int = 0, reader: str | None = None, voter: str | None = None, topic: str | None = None
@@ -127,12 +150,12 @@ class DeskFold(RequestsView):
         if topic is not None:
             states = (state for state in states if state.request is not None and state.request.topic == topic)
         states = (state for state in states if state.is_real_work)
-        return filter(None, (self._entries[state.request_id].get_view(now_ms, reader) for state in states))
+        return self._iter_views(states, now_ms, reader)
 
     def find(self, request_id: str, *, now_ms: int = 0, reader: str | None = None) -> Request | None:
         """One request, open or closed, without encrypted texts, as ``reader`` may see it."""
-        entry = self._entry(request_id)
-        view = None if entry is None else entry.get_view(now_ms, reader)
+        state = self.get(request_id)
+        view = None if state is None else next(self._iter_views([state], now_ms, reader), None)
         if view is not None and view.was_probe:
             return self._add_probe_result(view, reader)
         if view is None or view.outcome is not None or view.kind != "intent":

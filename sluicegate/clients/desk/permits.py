@@ -90,15 +90,20 @@ class ShownScope(msgspec.Struct, frozen=True):
     subject: str | None
 
 
-def open_offers(offers: Sequence[Sequence[Scope]], reader: TitleReader | None) -> list[tuple[ShownScope, ...]]:
+def open_offers(
+    offers: Sequence[Sequence[Scope]], reader: TitleReader | None, permit_ids: Sequence[str] = ()
+) -> list[tuple[ShownScope, ...]]:
     """Return the numbered scopes of several offers, with one call of ``reader`` for all their subjects.
 
-    A subject is None if there is no reader, or if it cannot be decrypted now.
+    A subject is None if there is no reader, or if it cannot be decrypted now. A reviewer's reader needs the
+    ``permit_ids`` of the offers.
     """
+    named = zip(permit_ids, offers, strict=False)
+    grounds = [permit_id for permit_id, scopes in named for scope in scopes if scope.subject is not None]
     sealed = [scope.subject for scopes in offers for scope in scopes if scope.subject is not None]
     titles: list[Title | None] = []
     with contextlib.suppress(Unavailable):
-        titles = [] if reader is None else reader.open(sealed)
+        titles = [] if reader is None else reader.open(sealed, grounds)
     opened = iter(titles)
 
     def show(number: int, scope: Scope) -> ShownScope:

@@ -33,6 +33,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import BY_MODEL, WORKFLOW
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
+from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
 from sluicegate.text.safe_text import escape_line, escape_text
 
@@ -45,6 +46,7 @@ FLAG_NOTICE: Final = (
     "approvals get a second review if somebody else can give one, and they do not count as evidence. "
     "You cannot give permits."
 )
+WITHHELD_NOTICE: Final = "You cannot read this request's content, because you may not decide it."
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
@@ -239,6 +241,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """How often it was escalated."""
     queues: tuple[str, ...] = ()
     """All its queues; the last one is the current one."""
+    has_known_queue: bool = False
+    """Whether it arrived in a queue that `reviewers.yaml` listed."""
     claims: tuple[Claim, ...] = ()
     snoozed: tuple[Claim, ...] = ()
     """Who has snoozed it, and until when."""
@@ -255,6 +259,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """Whether earlier verdicts are hidden from this reader, who must decide independently."""
     whole: bool = False
     """Whether all texts could be decrypted. If not, the request cannot be approved here."""
+    is_withheld: bool = False
+    """Whether its texts and its title are left out, because this reader may not read them."""
     run_by_agent: bool = False
     """Whether the agent runs the job itself, so that no worker enforces its limits."""
     outcome: str | None = None
@@ -376,9 +382,16 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     why: Sealed | None = None
 
 
+def withhold(view: Request) -> Request:
+    """Return a request that has no texts as it is shown to somebody who may not read its content."""
+    return msgspec.structs.replace(view, title=None, is_withheld=True)
+
+
 def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Request:
     """Return the request with its texts decrypted. A text that cannot be decrypted is replaced by the reason."""
-    payload, context, output = (_try_decrypt(sealed, keys) for sealed in (texts.payload, texts.context, texts.output))
+    if view.is_withheld or (payload := _try_decrypt(texts.payload, keys)).is_withheld:
+        return withhold(view)
+    context, output = _try_decrypt(texts.context, keys), _try_decrypt(texts.output, keys)
     inquiries = [
         msgspec.structs.replace(inquiry, answer=_try_decrypt(texts.answers.get(inquiry.question_id), keys).text)
         for inquiry in view.inquiries
@@ -416,6 +429,7 @@ class _DecryptedText(NamedTuple):
     text: str | None
     whole: bool = True
     value: Any = None
+    is_withheld: bool = False
 
 
 def _try_decrypt(sealed: Sealed | None, keys: Keyring) -> _DecryptedText:
@@ -425,7 +439,8 @@ def _try_decrypt(sealed: Sealed | None, keys: Keyring) -> _DecryptedText:
         value = _decrypt_json(sealed, keys)
         return _DecryptedText(_format_json(value), value=value)
     except (SealingError, Unavailable, ValueError) as error:
-        return _DecryptedText(f"(cannot be shown: {escape_text(str(error))})", whole=False)
+        is_withheld = isinstance(error, KeyRefused) and error.code == NOT_A_READER
+        return _DecryptedText(f"(cannot be shown: {escape_text(str(error))})", whole=False, is_withheld=is_withheld)
 
 
 class _RawStep(msgspec.Struct, forbid_unknown_fields=True):

@@ -74,7 +74,8 @@ class DeskTitles:
             generation = self._reader.generation()  # read first, so that the next call notices an erasure meanwhile
             with self._condition:
                 to_decrypt = list(self._new if generation == self._generation else self._all)
-            titles = self._reader.open([cached.sealed for cached in to_decrypt])
+            grounds = [cached.request_id for cached in to_decrypt]
+            titles = self._reader.open([cached.sealed for cached in to_decrypt], grounds)
         except Unavailable as error:
             self._handle_unavailable(error)
             return

@@ -12,12 +12,12 @@ view also sends the signed actions of reviewers to the desk, and waits for the d
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from itertools import islice
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
-from sluicegate.clients.desk.fold import DeskFold
+from sluicegate.clients.desk.fold import ContentRule, DeskFold
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.schemas.codec import Codec
@@ -148,6 +148,8 @@ class DeskView:
                 return self
             if self._history is None:
                 self._history = DeskView(self._settings, desk=self.desk, user=self._user, titles=self.titles)
+                if self._fold.content_rule is not None:
+                    self._history.restrict_content(self._fold.content_rule)
         self._history.refresh()
         return self._history
 
@@ -173,6 +175,14 @@ class DeskView:
             return answer()
 
     # --- reading
+
+    def restrict_content(self, rule: ContentRule) -> None:
+        """Withhold from each ``reader`` the titles and texts that this rule does not let them read."""
+        self._fold.content_rule = rule
+
+    def select_readable(self, reader: str, request_ids: Collection[str] | None = None) -> set[str]:
+        """As `DeskFold.select_readable`."""
+        return self._read(lambda: self._fold.select_readable(reader, request_ids, now_ms()))
 
     def requests(self, queue: str | None = None, *, reader: str | None = None) -> list[Request]:
         """The open requests without encrypted texts, oldest first, as ``reader`` may see them (None: everything)."""

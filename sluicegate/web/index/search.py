@@ -181,6 +181,27 @@ def search_jobs(
     return SearchResult(load_jobs(index, [row["id"] for row in rows[:count]]), len(rows), after)
 
 
+def find_reviewed_rows(index: Index, person: str, request_ids: Collection[str]) -> list[int]:
+    """Return the rows of the jobs that a person has decided, or that these requests are about. Raises Unavailable."""
+    rows = index.rows(
+        f"""SELECT jobs.id FROM requests r CROSS JOIN jobs ON {REQUEST_OF_JOB_SQL} WHERE r.request_id IN (
+            SELECT value FROM json_each(?) UNION SELECT request_id FROM verdicts WHERE person = ?)""",
+        (msgspec.json.encode(list(request_ids)).decode(), person),
+    )
+    return [row[0] for row in rows]
+
+
+def list_job_requests(index: Index, jobs: Sequence[JobRow], person: str) -> list[tuple[int, str, bool]]:
+    """Return each request about these jobs: the job's row, the request's id, and whether the person has decided it."""
+    rows = index.rows(
+        f"""SELECT jobs.id, r.request_id,
+            EXISTS (SELECT 1 FROM verdicts v WHERE v.request_id = r.request_id AND v.person = ?)
+        FROM json_each(?) CROSS JOIN jobs ON jobs.id = value CROSS JOIN requests r ON {REQUEST_OF_JOB_SQL}""",
+        (person, msgspec.json.encode([job.id for job in jobs]).decode()),
+    )
+    return [(row, request_id, bool(has_decided)) for row, request_id, has_decided in rows]
+
+
 def load_jobs(index: Index, ids: Sequence[int]) -> list[JobRow]:
     """Load the jobs with these row ids, in this order, without titles. Raises Unavailable."""
     rows = index.rows(

@@ -10,7 +10,7 @@ keeps the text of the latest titles in memory. After any erasure, that text is d
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from sqlite3 import Connection, Row
 from typing import Final
 
@@ -71,7 +71,10 @@ class TitleIndex:
         return dict(zip(sealed, self.reader.open(list(sealed.values())), strict=True))
 
     def attach_titles(self, jobs: Sequence[JobRow]) -> None:
-        """Set the title of each job, unless it was erased or the key service is down."""
+        """Set the title of each job, unless it was erased or the key service is down.
+
+        Pages call `attach_readable_titles` in `site/jobs.py` instead, which checks who is reading.
+        """
         ids = msgspec.json.encode([job.id for job in jobs]).decode()
         rows = self._index.rows("SELECT * FROM titles WHERE job IN (SELECT value FROM json_each(?))", (ids,))
         try:
@@ -81,12 +84,18 @@ class TitleIndex:
         for job in jobs:
             job.title = titles.get(job.id)
 
-    def match_term(self, term: str) -> RowMask:
-        """Return the jobs whose title contains a term, ignoring case."""
+    def match_term(self, term: str, rows: Collection[int] | None = None) -> RowMask:
+        """Return the jobs whose title contains a term, ignoring case. With ``rows``, only those jobs are searched."""
         term = term.casefold()
         with self._lock:
             texts = self._search_texts if self._generation[0] == self._index.generation else []
-            return self._first_row, bytes([term in text for text in texts])
+            if rows is None:
+                return self._first_row, bytes([term in text for text in texts])
+            mask = bytearray(len(texts))
+            for position in (row - self._first_row for row in rows):
+                if 0 <= position < len(texts):
+                    mask[position] = term in texts[position]
+            return self._first_row, bytes(mask)
 
     def catch_up(self) -> bool:
         """Decrypt the next batch of titles for searching, and return whether more are waiting.

@@ -26,7 +26,7 @@ from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_j
 from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof, withhold_measurements
 from sluicegate.web.jobs.timeline import build_timeline, explain_withheld_output
-from sluicegate.web.site.jobs import find_hidden_jobs, find_possible_probes, list_jobs
+from sluicegate.web.site.jobs import attach_readable_titles, find_hidden_jobs, find_possible_probes, list_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, RequestContext
 
@@ -76,7 +76,7 @@ def show_job(ctx: RequestContext) -> Response:
             progress=index.progress,
         )
     jobs = find_jobs_by_id(index, job_id, agent, ctx.query_param("at"))
-    ctx.app_state.titles.attach_titles(jobs)
+    attach_readable_titles(ctx.app_state, ctx.me.id, jobs)
     is_one_agent = len({job.agent for job in jobs}) == 1
     details = load_job_details(index, jobs[0]) if is_one_agent else None
     records = None

@@ -32,6 +32,7 @@ class JobList(msgspec.Struct):
 
     ``hidden`` jobs are in no list while you could give them a second review. Without ``all_titles_searched``, `words`
     may have missed some. While probes are on, the jobs of open requests are left out too, and are not counted.
+    Only the titles that you may read are shown and searched.
     """
 
     jobs: list[JobRow]
@@ -92,4 +93,5 @@ def show_jobs(ctx: RequestContext) -> Response:
         hidden=len(find_blind_jobs(ctx)),
         progress=progress,
         titles=ctx.app_state.titles,
+        reads_all=ctx.app_state.build_access(ctx.me.id).reads_all,
     )

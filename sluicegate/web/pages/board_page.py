@@ -33,7 +33,7 @@ from sluicegate.web.site.charts import (
     build_hour_buckets,
     build_minute_buckets,
 )
-from sluicegate.web.site.jobs import find_hidden_jobs
+from sluicegate.web.site.jobs import attach_readable_titles, find_hidden_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import RequestContext
 
@@ -200,7 +200,7 @@ def show_point_requests(ctx: RequestContext) -> Response:
     rows = queries.list_requests(metric, subject, (page - 1) * PAGE_ROWS, PAGE_ROWS)
     (count,) = queries.count_requests(metric, subject)
     jobs = load_jobs(index, [row["job"] for row in rows if row["job"]])
-    ctx.app_state.titles.attach_titles(jobs)
+    attach_readable_titles(ctx.app_state, ctx.me.id, jobs)
     if metric == "ended" and subject in OUTCOMES:
         name = _(OUTCOMES[subject][0])
     else:

@@ -73,7 +73,7 @@ def find_affected_work(ctx: RequestContext, scope: str) -> AffectedWork:
     is_in_scope = ctx.app_state.control.is_in_scope
     waiting = [
         request
-        for request in ctx.app_state.desk.requests()
+        for request in ctx.app_state.desk.requests(reader=ctx.me.id)
         if is_in_scope(scope, request.agent_id, request.topic, request.risk_tags, request.job_id)
     ]
     try:

@@ -20,6 +20,7 @@ from starlette.responses import Response
 from sluicegate.admin.permits import LISTED_MS, PermitStatus, list_permits
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.events import PermitGiven, PermitOffered
 from sluicegate.web.index.permits import load_permit_events
 from sluicegate.web.review.actions import DESK_TIMEOUT_SEC, ReasonBody
 from sluicegate.web.site import permit_form, ui_text
@@ -58,7 +59,14 @@ def _load_permits(ctx: RequestContext, permit_id: str = "") -> list[PermitStatus
     state = ctx.app_state
     hidden = find_blind_jobs(ctx)  # an open audit sample must not keep anybody from revoking a permit
     events = load_permit_events(state.index, ctx.now_ms - LISTED_MS, permit_id)
-    statuses = list_permits(events, ctx.policy.compiled, state.control.get_latest(), state.titles.reader, ctx.now_ms)
+    access = state.build_access(ctx.me.id)
+
+    def may_read(terms: PermitGiven | PermitOffered) -> bool:
+        return access.may_read_permit(terms) or bool(state.desk.select_readable(ctx.me.id, [terms.permit_id]))
+
+    statuses = list_permits(
+        events, ctx.policy.compiled, state.control.get_latest(), state.titles.reader, ctx.now_ms, may_read
+    )
     return [status for status in statuses if (status.agent_id, status.job_id) not in hidden]
 
 

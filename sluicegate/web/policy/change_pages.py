@@ -36,7 +36,7 @@ from sluicegate.web.policy.editing import (
 )
 from sluicegate.web.policy.rules_page import RULES_MAX, build_rule_context, get_cached_rules
 from sluicegate.web.site import ui_text
-from sluicegate.web.site.jobs import find_hidden_jobs
+from sluicegate.web.site.jobs import attach_readable_titles, find_hidden_jobs
 from sluicegate.web.site.language import _
 from sluicegate.web.site.publishing import (
     ImpactReport,
@@ -148,7 +148,7 @@ def _list_loosened_jobs(ctx: RequestContext, report: ImpactReport) -> list[tuple
             _JOB_ROWS_SQL, (json.dumps([(job.agent_id, job.job_id, job.at_ms) for job in selected]),)
         )
         jobs = load_jobs(ctx.app_state.index, [row[0] for row in rows if row[0] is not None])
-        ctx.app_state.titles.attach_titles(jobs)
+        attach_readable_titles(ctx.app_state, ctx.me.id, jobs)
     except Unavailable:
         return []  # the report still shows how many there are
     jobs_by_id = {job.id: job for job in jobs}

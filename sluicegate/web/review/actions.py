@@ -254,6 +254,8 @@ def perform_action(ctx: RequestContext, action_name: str, body: Any) -> tuple[Re
 def validate_action(ctx: RequestContext, request: Request, action_name: str, body: Any) -> None:
     """Raise BadInput for invalid input now, while the user can still correct the form."""
     approves = ACTIONS[action_name].approves or getattr(body, "finding", None) == "correct"
+    if approves and request.is_withheld:
+        raise BadInput(_("you may not decide this request; another person must"))
     if approves and request_page.explain_hidden(request):
         raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
     if action_name in ("deny", "destroy") and not body.reason.strip():

@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 from starlette.responses import Response
 
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, withhold
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.review.limits import build_limit_fields
@@ -54,9 +54,10 @@ class SimilarRequests(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def get_user_keys(ctx: RequestContext) -> Any:
-    """Return the keys that decrypt texts for this user; None for users without a key, such as auditors."""
+    """Return the keys that decrypt texts for this user; None for users without a signing key."""
+    entry = ctx.policy.desk.get_person(ctx.me.id)
     try:
-        return ctx.app_state.reviewer_for(ctx.me.id).keys if ctx.me.may("decide") else None
+        return ctx.app_state.reviewer_for(ctx.me.id).keys if entry is not None and entry.public_key else None
     except BadInput:
         return None
 
@@ -65,7 +66,8 @@ def get_request(ctx: RequestContext, request_id: str) -> Request:
     """Return the request with its texts, as this user may see it. Raises HttpError if there is none."""
     request = ctx.app_state.desk.find(request_id, get_user_keys(ctx), reader=ctx.me.id)
     if request is not None and request.was_probe and ctx.sees_all_results:
-        request = ctx.app_state.desk.find(request_id, get_user_keys(ctx))
+        with_result = ctx.app_state.desk.find(request_id, None if request.is_withheld else get_user_keys(ctx))
+        request = withhold(with_result) if with_result is not None and request.is_withheld else with_result
     if request is None:
         raise HttpError(
             HTTPStatus.NOT_FOUND,
@@ -86,6 +88,8 @@ def is_too_long(request: Request) -> bool:
 
 def explain_hidden(request: Request) -> str:
     """Return why a request cannot be shown in full, and so not approved here; empty if it can."""
+    if request.is_withheld:
+        return _("You cannot read this request's content, because you may not decide it.")
     if is_too_long(request):
         return _("This request is too long for a page. Read and decide it with `sluicegate approvals show`.")
     if request.whole:
@@ -102,7 +106,7 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
 
     def is_similar(other: Request) -> bool:
         same_kind = other.kind == request.kind and set(other.rules) == set(request.rules)
-        return same_kind and other.request_id not in hidden_ids and not other.blind
+        return same_kind and other.request_id not in hidden_ids and not other.blind and not other.is_withheld
 
     similar = list(
         filter(is_similar, ctx.app_state.desk.closed(topic=request.topic, reader=ctx.me.id, count_max=HISTORY_MAX))
@@ -111,7 +115,7 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
     last_approved = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
-    if last_approved is not None and request.kind in ("intent", "second_review"):
+    if last_approved is not None and not request.is_withheld and request.kind in ("intent", "second_review"):
         before = ctx.app_state.desk.find(last_approved.request_id, get_user_keys(ctx), reader=ctx.me.id)
     return SimilarRequests(
         similar=similar[:SIMILAR_MAX],

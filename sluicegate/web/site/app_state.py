@@ -6,15 +6,17 @@ let tests build it without Kafka.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 import msgspec
 
+from sluicegate.clients.desk.fold import ContentRule
 from sluicegate.clients.desk.request import Request
+from sluicegate.processors.keys.access import ContentAccess
 from sluicegate.schemas.events import Alarmed, Score
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.views.reviewers import ReviewerRecord
+from sluicegate.streams.views.reviewers import Delegation, ReviewerRecord
 from sluicegate.web.site.commands import CommandHistory
 
 if TYPE_CHECKING:
@@ -48,6 +50,8 @@ class DeskReader(Protocol):
         count_max: int = ...,
     ) -> list[Request]: ...
     def find(self, request_id: str, keys: Any = None, *, reader: str | None = None) -> Request | None: ...
+    def restrict_content(self, rule: ContentRule) -> None: ...
+    def select_readable(self, reader: str, request_ids: Collection[str] | None = None) -> set[str]: ...
     def second_reviews(self, reader: str) -> list[Request]: ...
     def possible_probes(self, reader: str) -> set[tuple[str, str]]: ...
     def probe_sources(self) -> dict[str, str]: ...
@@ -129,3 +133,11 @@ class AppState(msgspec.Struct, kw_only=True):
     slack_clicks: SlackClickHandler | None = None
     """Handles clicks on Slack messages, where Slack is set up."""
     clock: Callable[[], int] = now_ms
+
+    def __post_init__(self) -> None:
+        self.desk.restrict_content(lambda person, acts_for: self.build_access(person, acts_for).may_read_request)
+
+    def build_access(self, person: str, acts_for: Sequence[Delegation] = ()) -> ContentAccess:
+        """Return what a person may read now. Only access to requests depends on the delegations in ``acts_for``."""
+        policy = self.policy()
+        return ContentAccess(policy.compiled, policy.desk, person, acts_for, self.clock())

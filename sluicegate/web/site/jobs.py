@@ -7,17 +7,27 @@ could still give that review.
 A probe has no job, so a reviewer could recognise it by looking for that job. While probes are on, the jobs of real open
 requests are therefore hidden too.
 
-Every page that shows jobs must use `list_jobs`, or leave out the result of `find_hidden_jobs` itself.
+Every page that shows jobs must use `list_jobs`, or leave out the result of `find_hidden_jobs` itself. It
+gets their titles from `attach_readable_titles`, because a title quotes the payload.
 """
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final, NamedTuple
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.web.index.search import JobQuery, JobRow, SearchResult, search_jobs
+from sluicegate.web.index.search import (
+    JobQuery,
+    JobRow,
+    SearchResult,
+    find_reviewed_rows,
+    list_job_requests,
+    search_jobs,
+)
 from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.request_context import RequestContext
 
@@ -66,12 +76,26 @@ def list_jobs(
     if query.conversation and ctx.is_probed:  # a probe's page links to this list, where it takes its source's place
         sources = map(ctx.app_state.desk.find, ctx.app_state.desk.probe_sources().values())
         hidden = hidden | {(source.agent_id, source.job_id) for source in sources if source is not None}
-    titles = ctx.app_state.titles
-    result = search_jobs(
-        ctx.app_state.index, query, count, now_ms=ctx.now_ms, hidden=hidden, match_titles=titles.match_term
-    )
-    titles.attach_titles(result.jobs)
+    state, me = ctx.app_state, ctx.me.id
+    searched_rows = None
+    if query.words and not state.build_access(me).reads_all:  # a match would reveal a word of a hidden title
+        searched_rows = find_reviewed_rows(state.index, me, state.desk.select_readable(me))
+    match_titles = partial(state.titles.match_term, rows=searched_rows)
+    result = search_jobs(state.index, query, count, now_ms=ctx.now_ms, hidden=hidden, match_titles=match_titles)
+    attach_readable_titles(state, me, result.jobs)
     return result
+
+
+def attach_readable_titles(state: AppState, person: str, jobs: Sequence[JobRow]) -> None:
+    """Set the title of each job about which there is a request that this person may read. Raises Unavailable."""
+    if jobs and not state.build_access(person).reads_all:
+        requests = list_job_requests(state.index, jobs, person)
+        readable_ids = state.desk.select_readable(
+            person, [name for _, name, has_decided in requests if not has_decided]
+        )
+        rows = {row for row, name, has_decided in requests if has_decided or name in readable_ids}
+        jobs = [job for job in jobs if job.id in rows]
+    state.titles.attach_titles(jobs)
 
 
 def list_earlier_calls(state: AppState, person: str, request: Request) -> list[EarlierCall]:
@@ -87,7 +111,7 @@ def list_earlier_calls(state: AppState, person: str, request: Request) -> list[E
         with suppress(Unavailable):
             hidden = {(real.agent_id, real.job_id)}
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
-            state.titles.attach_titles(jobs)
+            attach_readable_titles(state, person, jobs)
     reviews = _find_blind_reviews(state, person) if jobs else {}
     return [EarlierCall(job, reviews.get((job.agent, job.job_id))) for job in reversed(jobs)]
 

@@ -140,6 +140,8 @@ class SlackInteractions:
         if not any(policy.desk.can_serve(reviewer.person_id, queue) for queue in (request.queue, *request.queues)):
             raise BadInput(f"you are not an eligible reviewer for the queue `{request.queue}`")
         request = reviewer.desk_view.find(request_id, reviewer.keys, reader=reviewer.person_id) or request
+        if request.is_withheld:
+            raise BadInput("you may not decide this request; another person must")
         content = dialogs.list_content(request, self._list_earlier_calls(reviewer.person_id, request))
         if content is not None:
             reviewer.record_access(request_id, whole=True)

@@ -24,8 +24,7 @@ from sluicegate.schemas.events import Intent, Refused, Result
 from sluicegate.schemas.key_ids import job_key, to_month
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.wall_clock import now_ms
-from sluicegate.streams.keys.folder import load_pool_signer
-from sluicegate.streams.keys.keyrings import create_keyring
+from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.log.reading import read_log
 from sluicegate.streams.settings import Settings
 from sluicegate.worker.runtime import Worker
@@ -153,7 +152,7 @@ def test_jobs_continue_after_all_hosts_were_lost(
             ]
             (erased,) = [event for event in events(settings, Intent) if event.job_id == "erased"]
             with pytest.raises(KeyErased):
-                create_keyring(settings, load_pool_signer(settings, "default")).open(erased.payload)
+                create_auditor_keyring(settings).open(erased.payload)
             assert run(["verify", "--copy", "log.jsonl"]) == 0
         assert [process_state.restarts for process_state in steps.status()] == [0, 0]
     assert run(["verify", "--log", "log.jsonl", "--key-store", str(store)]) == 0

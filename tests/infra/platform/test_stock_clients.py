@@ -159,7 +159,7 @@ def test_a_ticket_system_speaks_for_the_people_that_policy_names(up: Tenant, tmp
         return review(command, {"KAFKA_PASSWORD": enrolment["password"]})[-1]
 
     assert "may not speak for `mei`" in decide("mei")["message"]
-    assert decide("rosa")["code"] == "own_agent"
+    assert decide("rosa") == {"error": "HTTP Error 403: Forbidden"}  # the key service does not even let her read it
     assert decide("ken")["verdict"] == "approve"
     sql = "SELECT approver_id, ticket_system, ticket FROM verdicts WHERE job_id = 'by-ticket'"
     assert query(up, sql) == [["ken", "helpdesk", "OPS-17"]]

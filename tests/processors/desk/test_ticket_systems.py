@@ -12,6 +12,7 @@ from sluicegate.schemas.events import MemberEnrolled, MemberRevoked, Refused, Th
 from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import Ed25519Signer
 from tests.support.worlds.desk_world import CONTRACT, RULE, contract_with, people
+from tests.support.worlds.key_access import KeyAccess
 from tests.support.worlds.login_world import FIRST_OPERATOR, LoginWorld, make_web_signer
 
 MEMBER: Final = "jira-1a2b3c"
@@ -83,3 +84,13 @@ def test_a_revoked_one_speaks_for_nobody(desk: TicketWorld) -> None:
     assert desk.control(FIRST_OPERATOR, revoked) is None
     desk.log.advance(1)
     assert desk.send_verdict("r1", "approve", "ann", ticket="OPS-1") == "unknown_key"
+
+
+def test_it_reads_only_what_its_people_may_decide(desk: TicketWorld) -> None:
+    """Naming an auditor gives it nothing."""
+    document = {**people(), "ticket_systems": {"jira": {"people": ["ann", "eva"]}}}
+    next(person for person in document["people"] if person["id"] == "eva")["roles"] = ["auditor"]
+    desk.change(document)
+    desk.open_request()
+    signers = (f"ann#{MEMBER}", f"eva#{MEMBER}", "eva")
+    assert [KeyAccess(desk).may_read(signer, "r1") for signer in signers] == [True, False, True]

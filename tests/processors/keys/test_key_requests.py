@@ -19,7 +19,17 @@ from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.request import KeyBatch, KeyRefused, KeyResponse
 from sluicegate.streams.settings import Settings
 from sluicegate.testing.tenant import ControlSource
-from tests.support.servers.key_service import OPS, POOL, SERVICES, SUPPORT, TENANT, KeyServiceWorld, key_of, world
+from tests.support.servers.key_service import (
+    OPS,
+    POOL,
+    SERVICES,
+    SUPPORT,
+    TENANT,
+    KeyServiceWorld,
+    key_of,
+    voucher_for,
+    world,
+)
 from tests.support.worlds.world import World, policy_files
 
 __all__ = ["world"]
@@ -47,7 +57,7 @@ def test_a_worker_gets_many_keys_with_one_request(world: KeyServiceWorld) -> Non
     key_ids = [key_of(f"j{number}", agent) for number in range(20) for agent in ("support", "ops")]
     expected = [world.store.leaf(key_id, create=True) for key_id in key_ids]
     world.store.erase_job(TENANT, "support", "gone", *WHY)
-    keys = ServiceKeyring(client := CountingClient(world, POOL))
+    keys = ServiceKeyring(client := CountingClient(world, POOL), find_voucher=voucher_for)
     keys.prefetch([key_of("gone"), *key_ids])
     assert ([keys.leaf(key_id) for key_id in key_ids], client.count) == (expected, 1)
     with pytest.raises(KeyErased):
@@ -61,7 +71,8 @@ def test_a_batch_gives_nothing_that_a_single_request_would_not(world: KeyService
         world.store.leaf(key_id, create=True)
 
     def ask(signer: Signer) -> list[str]:
-        return list(CountingClient(world, signer).request(KeyBatch, verb="keys", key_ids=key_ids).keys)
+        grounds = [*map(voucher_for, key_ids[:3]), ""]
+        return list(CountingClient(world, signer).request(KeyBatch, verb="keys", key_ids=key_ids, grounds=grounds).keys)
 
     assert (ask(POOL), ask(SERVICES["api"])) == ([key_of("j")], [])
     with pytest.raises(KeyRefused, match="may not ask for `keys`"):

@@ -48,6 +48,7 @@ from tests.support.servers.key_service import (
     build_key_request,
     key_of,
     now_ms,
+    voucher_for,
     world,
 )
 
@@ -88,11 +89,31 @@ def test_an_agent_creates_keys_for_the_current_month_only(world: KeyServiceWorld
 
 
 def test_a_pool_gets_keys_of_jobs_and_makes_none(world: KeyServiceWorld) -> None:
-    """A worker gets the key of any agent's job, but not of a quarantined output, and cannot create keys."""
-    assert world.code(POOL, key_of("j"), create=True) == "not_yours"
+    """A worker gets the key of a job that it was granted, but not of a quarantined output, and cannot create keys."""
+    assert world.code(POOL, key_of("j"), create=True, grounds=[voucher_for(key_of("j"))]) == "not_yours"
     world.store.leaf(key_of("j"), create=True)
-    assert world.code(POOL, key_of("j")) == "given"
-    assert world.code(POOL, quarantine_key_of("j", "r")) == "not_yours"
+    assert world.code(POOL, key_of("j"), grounds=[voucher_for(key_of("j"))]) == "given"
+    assert world.code(POOL, quarantine_key_of("j", "r"), grounds=[voucher_for(key_of("j"))]) == "not_yours"
+
+
+def test_a_pool_gets_no_key_of_a_job_that_it_was_not_granted(world: KeyServiceWorld) -> None:
+    """The voucher of another pool or of another job does not help, alone or in a batch."""
+    world.store.leaf(key_of("j"), create=True)
+    for key_id in (key_of("j"), to_unreviewed_key_id(key_of("j"))):
+        for grounds in ([], [""], ["ä"], [voucher_for(key_id, "mail")], [voucher_for(key_of("k"))]):
+            assert world.code(POOL, key_id, grounds=grounds) == "not_yours"
+            batch = build_key_request("", verb="keys", key_ids=[key_id], grounds=grounds)
+            assert world.post(sign_request(POOL, batch)) == (200, {"keys": {}})
+
+
+def test_a_person_gets_no_key_of_a_request_that_they_may_not_read(world: KeyServiceWorld) -> None:
+    """The log does not say that they got one."""
+    world.store.leaf(key_of("j"), create=True)
+    world.carried["r"] = {key_of("j")}
+    world.outsiders.add(KEN.key_id)
+    assert (world.code(KEN, key_of("j"), request_id="r"), world.log.issued) == ("not_a_reader", [])
+    question = build_key_request("", verb="readable", grounds=["r", "q"])
+    assert [world.post(sign_request(person, question))[1]["grounds"] for person in (KEN, ROSA)] == [[], ["r"]]
 
 
 def test_only_a_pool_gets_the_key_of_an_unreviewed_output(world: KeyServiceWorld) -> None:
@@ -100,7 +121,11 @@ def test_only_a_pool_gets_the_key_of_an_unreviewed_output(world: KeyServiceWorld
     world.store.leaf(key_of("j"), create=True)
     key_id = to_unreviewed_key_id(key_of("j"))
     world.carried["r"] = {key_of("j")}
-    codes = [world.code(POOL, key_id), world.code(SUPPORT, key_id), world.code(ROSA, key_id, request_id="r")]
+    codes = [
+        world.code(POOL, key_id, grounds=[voucher_for(key_of("j"))]),
+        world.code(SUPPORT, key_id),
+        world.code(ROSA, key_id, request_id="r"),
+    ]
     assert codes == ["given", "not_yours", "not_yours"]
 
 
@@ -162,7 +187,7 @@ def test_each_role_gets_what_its_work_needs_and_no_more(world: KeyServiceWorld) 
     assert allowed(quarantine_key_of("j", "r"), verb="seed") == {"outputs", "auditor"}
     assert allowed(key_of("j", "workflow/refund"), verb="seed", create=True) == {"workflows"}
     assert allowed(key_of("j", "ops"), verb="seed", create=True) == set()
-    assert allowed(key_of("j")) == {"agent", "pool"}
+    assert allowed(key_of("j"), grounds=[voucher_for(key_of("j"))]) == {"agent", "pool"}
     assert allowed(verb="backup") == {"auditor"}
     assert allowed(verb="erase", erasure=Erasure("support", "j", [], "asked to")) == {"operator"}
 
@@ -184,7 +209,7 @@ def test_a_replayed_request_is_refused(world: KeyServiceWorld) -> None:
     assert world.post(body)[1]["code"] == "repeated"
     nonce = generate_nonce()
     assert [world.code(SUPPORT, key_of(job), nonce=nonce) for job in ("j", "k")] == ["given", "repeated"]
-    assert world.code(POOL, key_of("j"), nonce=nonce) == "given"
+    assert world.code(POOL, key_of("j"), nonce=nonce, grounds=[voucher_for(key_of("j"))]) == "given"
 
 
 def test_a_request_is_valid_for_a_minute(world: KeyServiceWorld) -> None:

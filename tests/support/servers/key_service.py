@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
+from sluicegate.processors.keys.grounds import Readable
 from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.processors.keys.service import KeyResponder, KeyService
-from sluicegate.schemas.key_ids import job_key
+from sluicegate.schemas.key_ids import job_key, to_job_key_id
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.streams.keys.client import KeyClient
 from sluicegate.streams.keys.identity import Ed25519Signer, Ed25519Verifier, HmacKey, Signer, Verifier
@@ -24,9 +25,11 @@ from sluicegate.streams.keys.request import (
     sign_request,
 )
 from sluicegate.streams.keys.store import KeyStore
+from sluicegate.streams.keys.vouchers import make_voucher
 from tests.support.worlds.key_log import MemoryKeyLog
 
 TENANT, SALT = "default", bytes(SALT_BYTES)
+VOUCHER_KEY = b"v" * 32
 SUPPORT, OPS = HmacKey("agent/support", b"s" * 32), Ed25519Signer("agent/ops", b"o" * 32)
 ROSA, KEN = Ed25519Signer("person/rosa", b"r" * 32), Ed25519Signer("person/ken", b"k" * 32)
 POOL, MONITOR = Ed25519Signer("pool/default", b"p" * 32), Ed25519Signer("monitor/mo", b"m" * 32)
@@ -49,6 +52,10 @@ def key_of(job_id: str, agent: str = "support", at_ms: int = 0, tenant: str = TE
     return job_key(tenant, agent, at_ms or now_ms(), job_id).text
 
 
+def voucher_for(key_id: str, pool: str = "default") -> str:
+    return make_voucher(VOUCHER_KEY, pool, to_job_key_id(key_id))
+
+
 class KeyServiceWorld:
     """A key store, a key service that serves it, and the desk's state as the service sees it."""
 
@@ -56,6 +63,8 @@ class KeyServiceWorld:
         self.store = KeyStore(run_dir / "keystore.db", make=True)
         self.viewed: set[tuple[str, str]] = set()
         self.carried: dict[str, set[str]] = {}
+        self.outsiders: set[str] = set()
+        """The key ids of the people who may read no request."""
         self.ahead_ms = 0
         self.seed_holders: set[str] = set()
         self.log = MemoryKeyLog([])
@@ -68,6 +77,8 @@ class KeyServiceWorld:
             lambda request_id: self.carried.get(request_id, ()),
             lambda: now_ms() + self.ahead_ms,
             lambda agent_id: agent_id in self.seed_holders,
+            check_grounds=lambda by, _: Readable({} if by in self.outsiders else self.carried),
+            voucher_key=VOUCHER_KEY,
         )
         self.service = KeyService(self.answers, run_dir)
         self.service.start()

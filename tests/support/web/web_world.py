@@ -7,7 +7,7 @@ import json
 import queue
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from itertools import count, islice
 from pathlib import Path
 from typing import Any, cast
@@ -18,7 +18,7 @@ from starlette.testclient import TestClient
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.auditor import Table
-from sluicegate.clients.desk.fold import DeskFold
+from sluicegate.clients.desk.fold import ContentRule, DeskFold
 from sluicegate.clients.desk.request import Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
 from sluicegate.schemas.errors import NoSuchJob
@@ -238,6 +238,12 @@ class FoldedDesk:
             if request is None or texts is None or keys is None
             else add_decrypted_texts(request, texts, keys(request_id))
         )
+
+    def restrict_content(self, rule: ContentRule) -> None:
+        self._fold.content_rule = rule
+
+    def select_readable(self, reader: str, request_ids: Collection[str] | None = None) -> set[str]:
+        return self._fold.select_readable(reader, request_ids, time.time_ns() // 1_000_000)
 
     def second_reviews(self, reader: str) -> list[Request]:
         with self._changed:
