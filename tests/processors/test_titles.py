@@ -304,6 +304,21 @@ def test_a_channel_gets_only_the_titles_of_the_queues_that_it_names(
     assert asyncio.run(TitleResolver(builder, title_world.reader).add_title(notification, queues)).job_title == line
 
 
+def test_a_reviewers_titles_follow_the_policy(title_world: TitleWorld) -> None:
+    """A client that keeps running drops a title when its person leaves the queue, and gets it back when they return."""
+    title_world.titles = DeskTitles(ServiceTitles(lambda: title_world.client("person/ken")), lambda: None)
+    title_world.fold = DeskFold(title_world.titles.add)
+    pay(title_world.world)
+    title_world.read()
+    seen = [title_world.shown()]
+    for member in ("mia", "ken"):
+        files = policy_files()
+        files["reviewers.yaml"] += f"queues: {{ default: {{ members: [{member}] }} }}\n"
+        title_world.world.activate(files)
+        seen.append(title_world.shown())
+    assert seen == [ASKED, None, ASKED]
+
+
 def test_many_titles_are_opened_at_once(title_world: TitleWorld) -> None:
     """They need more than one key request. Invalid envelopes do not affect the others."""
     titles = [Title((TitlePart(str(number)),)) for number in range(600)]

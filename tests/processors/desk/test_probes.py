@@ -274,6 +274,18 @@ def test_a_flagged_reviewers_approval_earns_no_autonomy(person: str) -> None:
     assert world.count_successes(real) == (person == "mia")
 
 
+def test_a_probe_does_not_go_to_another_queue() -> None:
+    """It has the key and most of the content of its real request, which the people of that queue may not read."""
+    large = {"match": {"amount_usd_above": 20}, "decision": "require_approval", "route": "treasury"}
+    files = probe_files({"rate": 1, "cases": [CASE]})
+    reviewers = files["reviewers.yaml"] + "queues: { default: { members: [ken] }, treasury: { members: [mia] } }\n"
+    world = ProbeWorld(files | {"reviewers.yaml": reviewers, "large.yaml": json.dumps({"rules": [large]})})
+    for _ in range(3):
+        world.review(world.refund(14))
+        assert all(not get_request(probe).thresholds for probe in world.wait(600))
+    assert world.events("approval.requests", ev.ProbePlanted)
+
+
 def test_a_single_reviewer_is_warned_about_instead() -> None:
     """The job does not wait for a person who does not exist, and the one alarm names nobody."""
     world = ProbeWorld(probe_files(ALWAYS))

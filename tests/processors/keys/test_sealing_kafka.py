@@ -181,6 +181,12 @@ class Scenario:
         job = self.deployer.submit("job.deploy.web", {"version": "1.2", "why": SSN}, job_id="edited")
         request = self._request(ken, "edited")
         self.read["shown"] = ken.show(request).payload
+        with Reviewer(self.settings, "rosa") as owner:
+            shown = owner.show(request)
+            self.read["by the owner"] = [shown, *owner.with_texts([shown, shown])]
+            self.read["listed for the owner"] = request in [one.request_id for one in owner.requests()]
+            self.read["title for the owner"] = owner.show(request, texts=False).title
+        self.read["title"] = until(lambda: ken.show(request, texts=False).title)
         ken.approve(request, "not that one", timeout_sec=WAIT_SEC, edits={"version": VERSION})
         self.read["edited"] = ended(job).value
 
@@ -317,6 +323,14 @@ def test_the_parties_to_a_job_can_read_it(scenario: Scenario) -> None:
     assert json.loads(read["shown"]) == {"version": "1.2", "why": SSN}
     assert read["edited"] == {"deployed": VERSION}
     assert read["other content"] == "id_reused"
+
+
+def test_somebody_who_may_not_decide_a_request_cannot_read_it(scenario: Scenario) -> None:
+    """Rosa owns the agent, so the key service gives her neither the payload's key nor the title's."""
+    read = scenario.read
+    assert [(shown.is_withheld, shown.payload) for shown in read["by the owner"]] == [(True, "")] * 3
+    assert (read["listed for the owner"], read["title for the owner"]) == (False, None)
+    assert "1.2" in read["title"].line
 
 
 def test_verify_and_impact_can_decrypt_payloads(scenario: Scenario) -> None:
