@@ -544,7 +544,8 @@ class Worker:
         first = list(islice(candidates, free_slots))
         # Only the keys of jobs that can start now: with a key fetched earlier, an erased job could still start.
         self._judged_vouchers = self._collect_vouchers(first)
-        prefetch_keys(self._keys, self._judged_vouchers)
+        next_grants = [waiting.grant for waiting in first if waiting.grant]
+        prefetch_keys(self._keys, [key_id for grant in next_grants for key_id in self._events.list_key_ids(grant)])
         # Only a worker that may start a job needs a fresh control state.
         control, now_ms = source.current(), self._clock_ms()
         # New ids go into their own map, so they are forgotten if the commit fails and the grants are judged again.

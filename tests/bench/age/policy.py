@@ -87,6 +87,7 @@ def write_policy(folder: Path, edition: int) -> None:
     ]
     documents: dict[str, Any] = {"rules": rules, "agents": agents}
     files = {f"{name}.yaml": yaml.safe_dump({name: entries}) for name, entries in documents.items()}
+    reviewers = yaml.safe_dump({"people": people, "read_all_roles": ["lead"]})
     folder.mkdir(parents=True, exist_ok=True)
-    for name, text in {**_FIXED_FILES, **files, "reviewers.yaml": yaml.safe_dump({"people": people})}.items():
+    for name, text in {**_FIXED_FILES, **files, "reviewers.yaml": reviewers}.items():
         (folder / name).write_text(text, "utf-8")

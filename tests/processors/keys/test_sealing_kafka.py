@@ -278,7 +278,9 @@ def search_topics(settings: Settings, places: Locations) -> set[str]:
 
 
 def editable(policies: Path) -> None:
-    """A reviewer may give a deployment another version."""
+    """A reviewer may give a deployment another version, and reads only what they may decide."""
+    people = policies / "reviewers.yaml"
+    people.write_text(people.read_text().replace("read_all_roles: [approver]", ""))
     file = policies / "change-control.yaml"
     rule = 'reason: "A change to production waits for a second pair of eyes"\n'
     file.write_text(file.read_text().replace(rule, f'{rule}    editable: ["version"]\n'))
