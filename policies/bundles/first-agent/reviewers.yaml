@@ -1,4 +1,4 @@
 people:
-  - { id: me, name: "Me", roles: [approver] }
+  - { id: me, name: "Me", roles: [lead] }
   - { id: its-owner, name: "Its Owner" }
-read_all_roles: [approver]  # you also see the jobs that needed no approval
+read_all_roles: [lead]  # you also see the jobs that needed no approval
