@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -37,7 +38,7 @@ def teams(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WebUi]:
     for name, amount in NAMES.items():
         world.submit(f"j{amount}", PAY, json.dumps({"to": f"Joe{name}", "amount": amount}).encode())
     world.decide("j600", "deny", "mei")
-    documents = dict(POLICY.bundle.documents)
+    documents: dict[str, Any] = dict(POLICY.bundle.documents)
     documents["reviewers.yaml"] = {**documents["reviewers.yaml"], "read_all_roles": []}
     with closing(WebUi(tmp_path_factory.mktemp("teams"))) as web_ui:
         web_ui.policy = ActivePolicy(json.dumps(documents))

@@ -151,12 +151,13 @@ def test_above_the_policys_tier_slack_gets_no_payload_and_the_desk_refuses(chat:
 
 
 def test_being_in_the_channel_gives_no_right(chat: Chat) -> None:
-    """A stranger and a person of another queue see nothing, and the agent's owner cannot approve."""
+    """A stranger, a person of another queue and the agent's owner see nothing, and the owner cannot approve."""
     button = chat.ask("job.medium.post", {"text": "private"})
     assert "no reviewer has the Slack id UNOBODY" in read_text(chat.interact(build_click("UNOBODY", button)))
     assert "you are not an eligible reviewer" in read_text(chat.interact(build_click("UEVE", button)))
-    view = chat.interact(build_click("UROSA", button))
-    assert "was refused" in read_text(chat.interact(build_submission("UROSA", view, "approve")))
+    assert "you may not decide this request" in read_text(chat.interact(build_click("UROSA", button)))
+    view = {"callback_id": "sluicegate.decide", "private_metadata": button["value"]}
+    assert "was refused (own_agent)" in read_text(chat.interact(build_submission("UROSA", view, "approve")))
 
 
 def test_what_does_not_fit_a_dialog_can_only_be_denied(chat: Chat) -> None:
