@@ -52,7 +52,7 @@ def test_a_title_is_shown_until_its_job_is_erased(
 def test_only_a_channel_that_asks_gets_titles(play: Settings, deployer: Agent, tmp_path: Path) -> None:
     """Notify gets their keys from the key service."""
     with outside_world(tmp_path) as outside:
-        tell = [{"kinds": ["opened"], "queues": ["ops-approvers"]}]
+        tell = [{"kinds": ["opened"], "queues": ["security-approvers"]}]
         outside.write(ops={"slack": CHANNEL, "titles": True, "tell": tell}, all={"mail": ["a@b.example"], "tell": tell})
         with running_notify(play.model_copy(update={"notify_file": tmp_path / "notify.yaml"}), tmp_path):
             request = ask(deployer, "told")
