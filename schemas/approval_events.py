@@ -167,6 +167,11 @@ class ApprovalRequest(Event, kw_only=True):
     model_rules: Annotated[list[str], "the rules that the model must have earned to approve it, as layer/id@hash"] = []
     user_can_confirm: Annotated[bool, "whether the agent's user is asked if the model does not approve it"] = False
 
+    @property
+    def agent_ids(self) -> list[str]:
+        """Its own agent, and those that have handed the work on. None of their current owners may decide it."""
+        return [self.agent_id, *(agent.agent_id for agent in self.earlier_agents)]
+
 
 class RequestWithdrawn(Event, kw_only=True):
     """The application that asked no longer needs a decision."""

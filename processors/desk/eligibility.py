@@ -86,8 +86,7 @@ def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
 
 def _is_current_owner(ctx: DeskContext, request: ApprovalRequest, person: str) -> bool:
     """Return whether a policy that is newer than the request makes this person the owner of one of its agents."""
-    agent_ids = request.agent_id, *(agent.agent_id for agent in request.earlier_agents)
-    owners = {*map(ctx.control.get_agent_owner, agent_ids)} - {None, request.agent_owner, *request.excluded}
+    owners = {*map(ctx.control.get_agent_owner, request.agent_ids)} - {None, request.agent_owner, *request.excluded}
     return bool(owners) and is_known_as(ctx, person, lambda name: name in owners)
 
 

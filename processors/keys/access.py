@@ -79,15 +79,15 @@ class ContentAccess:
             queues, has_known_queue = state.queues, state.has_known_queue
         # In a long queue most requests are alike, so the result is cached.
         cache_key = msgpack.encode(
-            (request.agent_id, list_parties(request), request.rules, request.thresholds, queues, has_known_queue)
+            (request.agent_ids, list_parties(request), request.rules, request.thresholds, queues, has_known_queue)
         )
         if cache_key not in self._cache:
             self._cache[cache_key] = self._could_decide(request, queues, has_known_queue=has_known_queue)
         return self._cache[cache_key]
 
     def _could_decide(self, request: ApprovalRequest, queues: Sequence[str], *, has_known_queue: bool) -> bool:
-        terms, agent = self._terms, self._policy.get_agent(request.agent_id)
-        parties = {*list_parties(request), None if agent is None else agent.owner}
+        terms, agents = self._terms, map(self._policy.get_agent, request.agent_ids)
+        parties = {*list_parties(request), *(agent.owner for agent in agents if agent is not None)}
         deciding_queues = list_deciding_queues(terms, queues, has_known_queue=has_known_queue)
         thresholds = Thresholds(terms, request.rules, request.thresholds, deciding_queues)
 

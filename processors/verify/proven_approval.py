@@ -545,8 +545,8 @@ class ApprovalChecker:
             return False
         if not self._is_within_limits(judged, given):
             return False
-        approved = self._records.find_request(given.permit_id) or given
-        if get_user(approved) != get_user(given) or not covers_user(given, judged.intent):
+        source = self._records.find_request(given.permit_id) or given
+        if get_user(source) != get_user(given) or not covers_user(given, judged.intent):
             return False
         is_for_conversation = given.is_for_one_conversation or given.is_from_user
         if is_for_conversation and not is_in_conversation(judged.intent.correlation_id, given.conversation):
