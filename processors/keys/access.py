@@ -79,15 +79,22 @@ class ContentAccess:
             queues, has_known_queue = state.queues, state.has_known_queue
         # In a long queue most requests are alike, so the result is cached.
         cache_key = msgpack.encode(
-            (request.agent_id, list_parties(request), request.rules, request.thresholds, queues, has_known_queue)
+            (
+                _list_agent_ids(request),
+                list_parties(request),
+                request.rules,
+                request.thresholds,
+                queues,
+                has_known_queue,
+            )
         )
         if cache_key not in self._cache:
             self._cache[cache_key] = self._could_decide(request, queues, has_known_queue=has_known_queue)
         return self._cache[cache_key]
 
     def _could_decide(self, request: ApprovalRequest, queues: Sequence[str], *, has_known_queue: bool) -> bool:
-        terms, agent = self._terms, self._policy.get_agent(request.agent_id)
-        parties = {*list_parties(request), None if agent is None else agent.owner}
+        terms, agents = self._terms, map(self._policy.get_agent, _list_agent_ids(request))
+        parties = {*list_parties(request), *(agent.owner for agent in agents if agent is not None)}
         deciding_queues = list_deciding_queues(terms, queues, has_known_queue=has_known_queue)
         thresholds = Thresholds(terms, request.rules, request.thresholds, deciding_queues)
 
@@ -107,3 +114,7 @@ class ContentAccess:
             return self._person in permit.given_by
         is_excluded = not set(permit.excluded).isdisjoint(self._terms.list_names(self._person))
         return not is_excluded and self._terms.can_serve(self._person, permit.queue)
+
+
+def _list_agent_ids(request: ApprovalRequest) -> list[str]:
+    return [request.agent_id, *(agent.agent_id for agent in request.earlier_agents)]

@@ -6,6 +6,7 @@ from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.people.offers import can_decide
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.records import EarlierAgent
 from tests.support.worlds.desk_world import people
 from tests.support.worlds.finance_world import ALLOW, TEAMS, FinanceWorld, ask, contract, staff, to_files
 from tests.support.worlds.key_access import KeyAccess
@@ -93,6 +94,16 @@ def test_a_closed_audit_sample_stays_readable_for_a_correction() -> None:
     assert world.send_verdict("r1", "approve", "ann", choice="correct") is None
     world.advance(29 * 86_400)
     assert KeyAccess(world).list_readers("r1") & {"ann", "bob", "cleo", "eva"} == {"ann", "bob"}
+
+
+def test_the_new_owner_of_an_earlier_agent_stops_reading() -> None:
+    """They may no longer decide the work that this agent has handed on."""
+    world = LoginWorld(people())
+    world.open_request(earlier_agents=[EarlierAgent(agent_id="boss")])
+    assert KeyAccess(world).may_read("bob", "r1")
+    world._files["agents.yaml"] = "agents: [{ id: boss, owner: bob, version: '1', key: { kind: hmac } }]"
+    world.change(people())
+    assert not KeyAccess(world).may_read("bob", "r1")
 
 
 def test_a_login_must_be_valid_and_an_alias_bars() -> None:
