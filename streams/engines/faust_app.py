@@ -15,6 +15,8 @@ versions are pinned exactly, and `tests/streams/test_engine_private.py` fails wi
 - `faust.transport.drivers.aiokafka.Consumer._new_consumer_thread`: installs the changed consumer
 - `faust.transport.consumer.Consumer._committed_offset`: without it records are lost at the end of a recovery
 - `faust.transport.consumer.Consumer._is_changelog_tp`: needed by the previous item
+- `faust.transport.consumer.ThreadDelegateConsumer._thread`: the thread that looks up an offset by its time
+- `faust.transport.drivers.aiokafka.AIOKafkaConsumerThread._ensure_consumer`: gives that thread aiokafka's consumer
 - `faust.transport.consumer.Consumer._add_gap`: without it the gaps that transactions leave stop all commits
 - `faust.transport.consumer.Consumer._read_offset`: needed by the previous item
 - `faust.transport.drivers.aiokafka.Producer._settings_extra`: makes the producer idempotent, so that a retried send
