@@ -283,5 +283,7 @@ def close_if_revoked(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
 
 
 def _find_revocation(ctx: GateContext, intent: Intent, job: JobEntry) -> Revocation | None:
+    if job.control_offset >= ctx.control.offset:  # no command has come since, as for nearly every new job
+        return None
     tags = {*job.judged.tags, *judged_tags(ctx, intent)}
     return ctx.control.state.find_revocation(job.control_offset, intent.agent_id, intent.topic, tags, intent.job_id)
