@@ -30,7 +30,8 @@ endif
 
 # The stamp is written last: an install that was interrupted is begun again, a finished one costs nothing.
 # pyproject.toml says which packages are needed; the lock gives their versions and hashes. Of the tools, setuptools
-# installs the project, and pytest runs examples/test_your_policy.py.
+# installs the project, and pytest runs examples/test_your_policy.py. The SQL parser is compiled here, because the gate
+# would otherwise compile it while it judges the first SQL statement, and all agents would wait.
 $(STAMP): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo 'python 3.11 or newer is needed; name one: make install PYTHON=python3.12' >&2; exit 1; }
@@ -43,6 +44,7 @@ $(STAMP): requirements.lock pyproject.toml
 		--extra all --constraints requirements.lock --output-file $(VENV)/needed.txt
 	@$(UV) --require-hashes -r $(VENV)/needed.txt --constraints requirements.lock
 	@$(UV) --no-build-isolation -e .
+	@$(BIN)/python -m compileall -q $(VENV)/lib/*/site-packages/sqlglot
 	@touch $@
 	@echo "installed; next: $(if $(HAS_MOVED),run $(BIN)/sluicegate setup again if you use it,make demo)"
 

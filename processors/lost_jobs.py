@@ -13,6 +13,7 @@ The names also go into the log, because an agent that retries may submit a job w
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -32,7 +33,7 @@ from sluicegate.streams.contract.topics import DECISIONS, RESULTS
 from sluicegate.streams.control.checkpoint import CheckpointedFold
 from sluicegate.streams.engines.quix import parse_state_entry
 from sluicegate.streams.losses.check import report_jobs
-from sluicegate.streams.losses.copies import find_written_ms
+from sluicegate.streams.losses.copies import ANY, find_written_ms
 from sluicegate.streams.losses.evidence import ARCHIVE, get_evidence_folder
 from sluicegate.streams.losses.lost_grants import (
     GRANTED,
@@ -61,6 +62,8 @@ def write_job_lists(settings: Settings, login: str, instance: str, loss: Loss) -
     if login == "gate":
         if (state := folder / "state" / "gate" / instance).exists():
             report(instance, _find_in_state(settings, loss, state))
+        elif not loss.is_resumed:
+            list_open_jobs(settings, loss, instance)
         if any(_list_old_indexes(settings, loss, _WEB_INDEXES)):
             report("web", _find_in_web_index(settings, loss))
         if any(_list_old_indexes(settings, loss, _API_INDEXES)):
@@ -76,28 +79,44 @@ def write_job_lists(settings: Settings, login: str, instance: str, loss: Loss) -
         report("earlier", forgotten)
 
 
-def _find_in_state(settings: Settings, loss: Loss, state: Path) -> Iterator[LostJob]:
-    """An entry says when its idempotency window ends, and so when its job has ended."""
+def list_open_jobs(settings: Settings, loss: Loss, instance: str = ANY) -> None:
+    """Report the jobs that were open at a loss, from the current state of the gates in this run folder.
+
+    That is all that is known if an operator has reported the loss, because every disk was restored. The gates may be
+    running. Raises Unavailable or OSError.
+    """
+    for state in settings.run_dir.glob(f"state/gate/{instance}"):
+        jobs = _find_in_state(settings, loss, state, before_offset=loss.offset)
+        report_jobs(settings, "gate", loss, f"open.{state.name}", jobs)
+
+
+def _find_in_state(settings: Settings, loss: Loss, state: Path, before_offset: float = math.inf) -> Iterator[LostJob]:
+    """Search a gate's state for jobs that arrived before a control offset.
+
+    An entry says when its idempotency window ends, and so when its job has ended.
+    """
     control = CheckpointedFold(settings, "gate", Codec(get_registry(settings.registry_url))).read_current()
     window_sec = control.settings.idempotency_window_sec
     known_until_ms = fetch_last_survivors_ms(settings, "gate", RESULTS, loss)
     errors = []
     for partition, store in open_partitions(state):
         try:
-            yield from _find_in_partition(store, known_until_ms[partition] + window_sec * 1000)
+            yield from _find_in_partition(store, known_until_ms[partition] + window_sec * 1000, before_offset)
         except Exception as error:  # noqa: BLE001  # RocksDB raises plain exceptions; the other partitions still count
             errors.append(error)
     if errors:
         raise ExceptionGroup("some partitions of the gate's old state are damaged", errors)
 
 
-def _find_in_partition(store: Rdict, forgotten_after_ms: int) -> Iterator[LostJob]:
+def _find_in_partition(store: Rdict, forgotten_after_ms: int, before_offset: float) -> Iterator[LostJob]:
     for key, value in store.items():
         assert isinstance(key, bytes)
         agent, name, content = parse_state_entry(key, value)
         if not name.startswith(_JOB_PREFIX):
             continue
         job = msgspec.msgpack.decode(content, type=JobEntry)
+        if job.control_offset >= before_offset:
+            continue
         if job.phase != "closed" or (job.forget_at_ms > forgotten_after_ms and job.outcome not in NOT_RUN):
             yield LostJob(agent.decode(errors="replace"), name.removeprefix(_JOB_PREFIX), _describe(job))
 

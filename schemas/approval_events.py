@@ -237,6 +237,7 @@ class RequestOpened(Journal, kw_only=True):
     escalates_at_ms: EscalatesAt | None = None
     has_known_queue: Annotated[bool, "whether `reviewers.yaml` lists its queue; if not, everybody serves it"] = False
     asks_queue: Annotated[bool, "whether its queue's people may decide it, and not only other groups"] = True
+    step_approvers: Annotated[list[str], "who may not decide it, having approved another step of its run"] = []
     may_be_probe: Annotated[bool, "whether probes are on for requests of this kind"] = False
     is_probe: Annotated[bool, "whether it is a probe; a program must not show this to reviewers"] = False
     source_id: Annotated[str | None, "for a probe: the real request for which it was drawn"] = None
@@ -260,6 +261,7 @@ class RequestEscalated(Journal, kw_only=True):
     by: Annotated[str | None, "who sent it; null if it was overdue"] = None
     note: Annotated[str | None, WORDING, "why, in their words"] = None
     escalates_at_ms: EscalatesAt | None = None
+    is_routine: Annotated[bool, "whether it has moved only because that queue is next, or a queue was renamed"] = False
     renamed: Renamed = {}
 
 

@@ -256,7 +256,9 @@ class Granted(SubmissionEvent, kw_only=True):
     plan_hash: PlanHash | None = None
     correlation_id: CorrelationId | None = None
     submitted_hash: SubmittedHash | None = None
-    earlier_agents: EarlierAgents = []
+    on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
+    ancestors: Annotated[list[Ancestor], "the agents and users from which the work was handed on"] = []
     judged_tags: JudgedTags = []
     title: JobTitle | None = None
     runner_id: Annotated[
@@ -436,6 +438,7 @@ class Grant(Event, kw_only=True):
         None
     )
     earlier_agent_ids: EarlierAgentIds = []
+    starter_id: Annotated[str | None, "for a workflow's job: the agent that has started the run"] = None
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
     basis: GrantBasis = []
 

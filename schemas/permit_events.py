@@ -80,6 +80,7 @@ class PermitOffered(PermitTerms, kw_only=True):
     """A user has confirmed a job. Until a time, a reviewer may turn that into a permit."""
 
     queue: Queue
+    has_known_queue: Annotated[bool, "whether `reviewers.yaml` lists the queue; if so, the offer ends with it"] = False
     excluded: Excluded = []
 
 

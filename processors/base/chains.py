@@ -76,6 +76,12 @@ def get_starter(intent: Intent) -> Ancestor | None:
     return intent.ancestors[0] if intent.ancestors and intent.agent_id.startswith(WORKFLOW) else None
 
 
+def qualify_name(intent: Intent, name: str) -> str:
+    """Return a name that only the job's end user has. The agents that start one workflow also get different names."""
+    starter, for_user = get_starter(intent), get_user(intent).qualify(name)
+    return for_user if starter is None else f"{for_user} {starter.agent_id}"
+
+
 def find_barred_people(policy: CompiledPolicy, ancestors: Iterable[Ancestor]) -> Mapping[str, bool]:
     """Return the owners and users of these ancestors, each with whether that rests on more than an agent's word."""
     people: dict[str, bool] = {}

@@ -126,4 +126,4 @@ def follow_renames(ctx: DeskContext, entry: RequestEntry, request: ApprovalReque
     entry.request, entry.queues = ctx.codec.encode(request), rename_queues(entry.queues, renamed)
     entry.renamed = chain_renames(entry.renamed, renamed)
     reason = "; ".join(f"queue `{old}` is now `{new}`" for old, new in renamed.items())
-    journal_move(ctx, request, entry, queue_before, reason=reason, renamed=renamed)
+    journal_move(ctx, request, entry, queue_before, reason=reason, renamed=renamed, is_routine=True)

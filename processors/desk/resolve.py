@@ -17,6 +17,7 @@ from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.policies.probes.corrections import may_stop_call
 from sluicegate.processors.desk import probes, scores
 from sluicegate.processors.desk.eligibility import build_thresholds, has_eligible_reviewer
+from sluicegate.processors.desk.run_approvers import load_other_steps
 from sluicegate.processors.desk.staffing import (
     add_waiting_time,
     find_next_queue,
@@ -121,7 +122,7 @@ def move_to_next_approvers(ctx: DeskContext, entry: RequestEntry, request: Appro
     if needed and not any(entry.queue in queues for queues in needed):
         queue_before = entry.enter(needed[0][-1])
         entry.escalates_at_ms = escalates_at_ms(ctx, entry, request)
-        journal_move(ctx, request, entry, queue_before, reason=f"queue `{queue_before}` has approved")
+        journal_move(ctx, request, entry, queue_before, reason=f"queue `{queue_before}` has approved", is_routine=True)
         escalate_until_staffed(ctx, entry, request)
 
 
@@ -230,6 +231,7 @@ def open_request(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest
         escalates_at_ms=entry.escalates_at_ms or None,
         has_known_queue=entry.has_known_queue,
         asks_queue=request.queue in list_asked_groups(request),
+        step_approvers=sorted(load_other_steps(ctx, request)),
         may_be_probe=ctx.control.desk.probes.rate > 0 and request.kind in ("intent", "audit"),
         is_probe=entry.probe is not None,
         source_id=None if entry.probe is None else entry.probe.source_id,
@@ -266,6 +268,8 @@ def journal_move(
     by: str | None = None,
     reason: str | None = None,
     renamed: dict[str, str] | None = None,
+    *,
+    is_routine: bool = False,
 ) -> None:
     """Write the entry of a request whose queues have changed, tell its people, and set its timer."""
     ctx.put(entry_name(request.request_id), entry)
@@ -277,6 +281,7 @@ def journal_move(
         agent_id=request.agent_id,
         queue_before=previous_queue,
         queue=entry.queue,
+        is_routine=is_routine,
         renamed=renamed or {},
         number=entry.escalations,
         expires_at_ms=entry.expires_at_ms,

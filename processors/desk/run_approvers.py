@@ -27,14 +27,17 @@ def _get_separate_step(request: ApprovalRequest) -> str | None:
     return None if request.kind == "second_review" else request.separate_step
 
 
-def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> str | None:
-    """Return the step of the same run whose approval keeps a person from approving this request, or None."""
+def load_other_steps(ctx: DeskContext, request: ApprovalRequest) -> dict[str, str]:
+    """Return the people who may not decide a request, each with the other step of its run that they have approved."""
     step = _get_separate_step(request)
     stored = None if step is None else ctx.get(f"run/{request.run_id}", _RunApprovers)
-    if stored is None:
-        return None
-    approved = (stored.step_by_person.get(name) for name in ctx.control.desk.list_ids(person))
-    return next((other for other in approved if other not in (None, step)), None)
+    return {} if stored is None else {person: other for person, other in stored.step_by_person.items() if other != step}
+
+
+def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> str | None:
+    """Return the step of the same run whose approval keeps a person from approving this request, or None."""
+    steps = load_other_steps(ctx, request)
+    return next((steps[name] for name in ctx.control.desk.list_ids(person) if name in steps), None)
 
 
 def record_approval(ctx: DeskContext, request: ApprovalRequest, people: Iterable[str]) -> None:

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.processors.base.chains import qualify_name
 from sluicegate.processors.base.context import StepContext
-from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import Intent
 from sluicegate.schemas.ids import AGENT_POOL
 
@@ -35,7 +35,7 @@ def _name_entry(ctx: StepContext[Any], intent: Intent) -> str | None:
         return None
     action, server = ctx.control.policy.get_action(intent.topic), intent.topic.rpartition(".")[0]
     is_workers_tool = action.tool_definition is not None and action.pool != AGENT_POOL
-    return get_user(intent).qualify(f"last-grant/{server}/{intent.correlation_id}") if is_workers_tool else None
+    return qualify_name(intent, f"last-grant/{server}/{intent.correlation_id}") if is_workers_tool else None
 
 
 def find_earlier_grant(ctx: StepContext[Any], intent: Intent) -> str | None:

@@ -41,10 +41,10 @@ from sluicegate.policies.snapshot.subject import (
     compute_window_share,
     compute_window_value,
 )
+from sluicegate.processors.base.chains import qualify_name
 from sluicegate.processors.base.shares import count_share
 from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter
 from sluicegate.schemas.effects import Effect
-from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import Fact, Intent, Reading, Share
 from sluicegate.schemas.tool_definitions import definition_hash
 
@@ -107,7 +107,7 @@ class ReadingHistory(msgspec.Struct, frozen=True):
         """Return the keyed hash under which a conversation keeps one mark."""
         conversation = _files_entry_name(intent)
         if mark.startswith(CREATED):  # only this mark allows more, so the others count for every user
-            conversation = get_user(intent).qualify(conversation)
+            conversation = qualify_name(intent, conversation)
         text = json.dumps([intent.agent_id, conversation, mark])
         return (int(self.hash_text(text)[:12], 16) + 1) * (-1 if mark.startswith(CREATED) else 1)
 

@@ -16,6 +16,7 @@ import msgspec
 
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.actions import Action
+from sluicegate.processors.base.chains import get_starter
 from sluicegate.processors.base.context import PROPAGATED_HEADERS
 from sluicegate.processors.gate.conversation_grants import find_earlier_grant
 from sluicegate.processors.gate.state import (
@@ -26,6 +27,7 @@ from sluicegate.processors.gate.state import (
     mark_in_flight,
     submitted_hash,
 )
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import (
     Basis,
     Grant,
@@ -72,6 +74,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
     terms: dict[str, Any] = {
         **get_submission_ids(intent, job),
+        **copy_user(intent),
         "grant_id": grant_id,
         "attempt": attempt,
         "pool": action.pool,
@@ -88,6 +91,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         "judged_tags": job.judged.tags,
         "basis": list_basis(job),
     }
+    starter = get_starter(intent)
     grant_event = Grant(
         **terms,
         tenant=intent.tenant,
@@ -95,12 +99,11 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         risk_tags=intent.risk_tags,
         granted_seq=ctx.state.seq + 1,
         control_offset=ctx.control.offset,
-        on_behalf_of=intent.on_behalf_of,
-        user_source=intent.user_source,
         context=intent.context if by_agent else None,
         tool_hash=action.tool_definition and definition_hash(action.tool_definition),
         session=intent.session if by_agent else None,
         earlier_agent_ids=job.chain.list_agent_ids(ctx.key),
+        starter_id=None if starter is None else starter.agent_id,
         earlier_grant_id=find_earlier_grant(ctx, intent),
         amount_usd=_get_converted_amount(action, job),
     )
@@ -120,7 +123,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         Granted,
         **terms,
         retry_safe=action.retry_safe,
-        earlier_agents=job.chain.list_agents(ctx.key),
+        ancestors=[*job.chain.ancestors],
         title=job.judged.title,
         runner_id=runner_id,
         after_lost_attempt=job.attempt.lost,

@@ -29,6 +29,7 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from sluicegate.policies.people.offers import list_deciding_queues
 from sluicegate.policies.people.requests import AMOUNT, Requirement, check_permit, choose_maximum, merge_permits
 from sluicegate.policies.rules.constraints import ConstraintError, Constraints
 from sluicegate.policies.rules.evaluate import FactValue
@@ -364,6 +365,7 @@ def remember_confirmation(ctx: GateContext, intent: Intent, job: JobEntry, queue
         permit=job.approval.offer.maximum,
         until_ms=ctx.at_ms + OFFER_RETENTION_MS,
         queue=queue,
+        has_known_queue=queue in ctx.control.policy.desk.queues,
         excluded=_list_barred(ctx, intent),
     )
     store.send_event(ctx, offered)
@@ -465,6 +467,8 @@ def _give_offered_permit(ctx: GateContext, event: PermitCommandForwarded) -> str
     offered = stored.offered
     if offered.at_ms <= ctx.state.incident_at_ms:
         return "an incident was reported since this offer, which ended it"
+    if not list_deciding_queues(ctx.control.policy.desk, [offered.queue], has_known_queue=offered.has_known_queue):
+        return f"the policy no longer has the queue `{offered.queue}`, which ended this offer"
     if event.permit is None or (event.queue, event.excluded) != (offered.queue, offered.excluded):
         return "the command does not repeat the terms of the offer; read the offer again"
     if (fault := check_permit(event.permit, offered.permit)) is not None:

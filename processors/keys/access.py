@@ -113,7 +113,8 @@ class ContentAccess:
         if isinstance(permit, PermitGiven):
             return self._person in permit.given_by
         is_excluded = not set(permit.excluded).isdisjoint(self._terms.list_names(self._person))
-        return not is_excluded and self._terms.can_serve(self._person, permit.queue)
+        queues = list_deciding_queues(self._terms, [permit.queue], has_known_queue=permit.has_known_queue)
+        return not is_excluded and any(self._terms.can_serve(self._person, queue) for queue in queues)
 
 
 def _list_agent_ids(request: ApprovalRequest) -> list[str]:

@@ -162,7 +162,7 @@ class NotificationBuilder:
                 return self._build_for_request(
                     event.request_id, "opened", cause, _TITLES_BY_KIND["intent"], deadline_ms
                 )
-            case RequestEscalated():
+            case RequestEscalated(is_routine=False):
                 title = f"Escalated to {strip_to_line(event.queue, NAME_CHARS_MAX)}"
                 notification = self._build_for_request(
                     event.request_id, "escalated", cause, title, expires_at_ms=event.expires_at_ms
@@ -173,7 +173,7 @@ class NotificationBuilder:
             case Resolved():
                 self._requests.expire(event.at_ms - CLOSED_RETENTION_MS)
                 return self._build_resolved(event, cause)
-            case Handled(action="move"):  # for the people of the new queue, this is a new request
+            case Handled(action="move") | RequestEscalated():  # for the people of the new queue, this is a new request
                 queue = strip_to_line(event.queue, NAME_CHARS_MAX)
                 notification = self._build_for_request(event.request_id, "opened", cause, f"Moved to {queue}")
                 return msgspec.structs.replace(notification, queue=queue)

@@ -39,9 +39,9 @@ from sluicegate.processors.outputs.state import (
     refuse,
     untrack_lease,
 )
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import InvariantBroken, KeyErased
 from sluicegate.schemas.events import (
-    Ancestor,
     ApprovalRequest,
     Output,
     Quarantined,
@@ -234,9 +234,8 @@ def _build_request(
         attempt=event.attempt,
         run_id=attempt.run_id,
         correlation_id=attempt.correlation_id,
-        chain=build_chain(
-            (Ancestor(agent_id=one.agent_id, is_verified=one.is_verified) for one in attempt.earlier_agents), ()
-        ),
+        **copy_user(attempt),
+        chain=build_chain(attempt.ancestors, ()),
         raw=raw,
         redaction_details=held.redacted_details,
         output_hash=held.output_hash,

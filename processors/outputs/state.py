@@ -21,7 +21,6 @@ from sluicegate.processors.base.context import ENTRY_RETENTION_MS, ProcessorStat
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     Breached,
-    EarlierAgent,
     Ended,
     Granted,
     GrantRefused,
@@ -32,6 +31,7 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
 )
+from sluicegate.schemas.records import Ancestor, UserSource
 
 WorkerEvent = Started | Lapsed | GrantRefused | Progressed | Ended | StopAnswered | Breached | Output
 WORKER_EVENTS: Final = (Started, Lapsed, GrantRefused, Progressed, Ended, StopAnswered, Breached, Output)
@@ -85,7 +85,9 @@ class Attempt(msgspec.Struct, kw_only=True):
     """If the agent runs the job itself, the time it has from the start to its report. For a worker's job, 0."""
     run_id: str | None = None
     correlation_id: str | None = None
-    earlier_agents: list[EarlierAgent] = []
+    on_behalf_of: str | None = None
+    user_source: UserSource = "agent"
+    ancestors: list[Ancestor] = []
     start_by_ms: int
     granted_at_ms: int = 0
     granted_under: int = 0

@@ -42,6 +42,7 @@ from sluicegate.processors.outputs.state import (
     refuse,
     untrack_lease,
 )
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
     AttemptEnded,
@@ -170,7 +171,8 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         title=event.title,
         run_id=event.run_id,
         correlation_id=event.correlation_id,
-        earlier_agents=event.earlier_agents,
+        **copy_user(event),
+        ancestors=event.ancestors,
         start_by_ms=event.start_by_ms,
         granted_at_ms=event.at_ms,
         granted_under=event.control_offset,
@@ -289,7 +291,7 @@ def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None
 
 
 def _list_earlier_ids(attempt: Attempt) -> list[str]:
-    return [agent.agent_id for agent in attempt.earlier_agents]
+    return [ancestor.agent_id for ancestor in attempt.ancestors]
 
 
 def _find_revocation(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt) -> Revocation | None:

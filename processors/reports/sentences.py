@@ -176,16 +176,24 @@ _AGENT_RUN_SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.Ended: "{agent_id} reports the end of job {job_id}: {outcome}",
 }
 """The templates for a job that its agent runs itself."""
+_USER_CLAUSES: Final = {
+    "agent": "",
+    "token": "; a token has authenticated the user {on_behalf_of}",
+    "front_end": "; a front end has authenticated the user {on_behalf_of}",
+}
+"""What is added to the sentence of an event, by its `user_source`."""
 
 
 def describe_event(event: ev.Event) -> str:
     """Describe an event in one line without a full stop."""
     runner = getattr(event, "pool", None) or getattr(event, "worker_id", None) or ""
     if runner.partition(".")[0] == AGENT_POOL and type(event) in _AGENT_RUN_SENTENCES:
-        return _AGENT_RUN_SENTENCES[type(event)].format_map(_Fields(event))
-    choose = _TEMPLATE_CHOOSERS.get(type(event))
-    template = SENTENCES[type(event)] if choose is None else choose(event)
-    return template.format_map(_Fields(event))
+        template = _AGENT_RUN_SENTENCES[type(event)]
+    elif (choose := _TEMPLATE_CHOOSERS.get(type(event))) is not None:
+        template = choose(event)
+    else:
+        template = SENTENCES[type(event)]
+    return (template + _USER_CLAUSES[getattr(event, "user_source", "agent")]).format_map(_Fields(event))
 
 
 def _choose_refused(event: ev.Refused) -> str:

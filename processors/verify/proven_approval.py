@@ -564,10 +564,10 @@ class ApprovalChecker:
                 request = replace(request, tier="high")
             queues = self._list_queues(request, settings.route)
             return any(desk.can_serve(vote.member, queue) for desk in self._desks for vote in votes for queue in queues)
-        approved = self._records.find_request(given.permit_id)
+        request = self._records.find_request(given.permit_id)
         routed = {settings.route} if settings.route else set()
-        if settings.route and approved is not None:
-            routed = self._list_queues(replace(approved, tier="high"), settings.route)
+        if settings.route and request is not None:
+            routed = self._list_queues(replace(request, tier="high"), settings.route)
         thresholds = [
             ev.Threshold(
                 layer=rule.layer,

@@ -56,6 +56,13 @@ def _compile_glob(glob: str) -> re.Pattern[str]:
     return re.compile(".*".join(re.escape(part) for part in glob.split("*")), re.DOTALL)
 
 
+def name_conversation(grant: Grant) -> str | None:
+    """Return the name of a job's conversation. Agents that start the same workflow never share one."""
+    if grant.correlation_id is None or grant.starter_id is None:
+        return grant.correlation_id
+    return f"{grant.correlation_id} {grant.starter_id}"
+
+
 class Handlers:
     """The registered handlers. Between `start` and `stop`, it also owns the zygote that they are forked from."""
 
@@ -118,11 +125,11 @@ class Handlers:
 
     def get_conversation(self, grant: Grant | None) -> tuple[int, str, EndUser, str] | None:
         """Return what the jobs that must run one after another have in common, or None if this job need not."""
-        if grant is None or grant.correlation_id is None or (index := self.find(grant.topic)) is None:
+        if grant is None or (name := name_conversation(grant)) is None:
             return None
-        if self._registered[index].keep_state_sec is None:
+        if (index := self.find(grant.topic)) is None or self._registered[index].keep_state_sec is None:
             return None
-        return index, grant.agent_id, get_user(grant), grant.correlation_id
+        return index, grant.agent_id, get_user(grant), name
 
     def has_large_outputs(self, index: int) -> bool:
         """Return whether a handler may return more than a Kafka record holds."""

@@ -65,7 +65,7 @@ from sluicegate.worker.consumer import GrantConsumer, LeftGroup, MemberFenced
 from sluicegate.worker.handler.call import CallMessage, Handler
 from sluicegate.worker.handler.capabilities import build_manifest
 from sluicegate.worker.handler.sandbox import Isolation
-from sluicegate.worker.handlers import Credentials, Handlers
+from sluicegate.worker.handlers import Credentials, Handlers, name_conversation
 from sluicegate.worker.health import FreezeDetector, WorkerHealth
 from sluicegate.worker.outbox import Outbox, ResultQueue
 from sluicegate.worker.part_writer import PartWriter
@@ -635,7 +635,7 @@ class Worker:
                 call_message,
                 start,
                 attempt.progress,
-                grant.correlation_id,
+                name_conversation(grant),
                 grant.judged_tags,
                 control.offset,
                 grant.earlier_agent_ids,

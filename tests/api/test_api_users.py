@@ -224,3 +224,11 @@ def test_a_cancellation_at_mcp_reaches_only_its_conversation(site: Site, place: 
 def test_a_programs_own_oidc_token_has_no_user(claims: dict[str, str]) -> None:
     """Otherwise all the users that the program names would become one."""
     assert find_oidc_user(claims, "deployer") == ""
+
+
+def test_a_job_that_may_have_run_is_not_called_unknown_without_a_warning(site: Site) -> None:
+    """Its records were lost, or it still waits for the gate. Either way, a new id could run it twice."""
+    site.submit("token", job_id="waiting")
+    site.world.command("records_lost", "everything", jobs=["job:deployer/lost", "job:deployer/waiting"])
+    for job_id, warning in (("lost", "may have run"), ("waiting", "may have run"), ("other", "may still run")):
+        assert warning in str(site.send("token", "GET", f"jobs/{job_id}"))

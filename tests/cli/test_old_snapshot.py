@@ -90,3 +90,20 @@ def test_nothing_runs_twice_after_an_old_snapshot_was_restored(tmp_path: Path, g
         assert "the log lost records before" in run(tmp_path, "verify", "--clickhouse")
         run(tmp_path, "verify", "--no-clickhouse", "--checkpoint", "verified", code=1)
     assert (tmp_path / "ledger").read_text().split() == ["before", "pay", "forgotten", "after"]
+
+
+def test_an_operators_own_report_lists_the_open_jobs(tmp_path: Path) -> None:
+    """A job that is submitted after the report is not listed, even if the gate restarts."""
+    write_texts(tmp_path / "policies", POLICY)
+    with running(tmp_path) as (_, agent):
+        agent.submit("job.bank.read", {}, job_id="before").result(WAIT_SEC)
+        agent.submit("job.bank.pay", {}, job_id="pay").decision(WAIT_SEC)
+        said = run(tmp_path, "control", "pause", "everything", "--lost-records")
+        assert [name for name in ("before", "pay") if f"bot/{name} " in said] == ["pay"]
+        after = agent.submit("job.bank.read", {}, job_id="after")
+    shutil.rmtree(tmp_path / ".sluicegate" / "lost-records")
+    with running(tmp_path) as (said, agent):
+        assert [name for name in ("pay", "after") if f"bot/{name} " in said] == ["pay"]
+        run(tmp_path, "control", "resume", "everything")
+        agent.resume(after.handle).result(WAIT_SEC)
+    assert (tmp_path / "ledger").read_text().split() == ["before", "after"]

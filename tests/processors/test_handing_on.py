@@ -10,11 +10,13 @@ import pytest
 
 from sluicegate.clients.stops import StopFold
 from sluicegate.grants.authority import describe_revocation, get_grant_scope
+from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base import chains, requests
 from sluicegate.processors.clickhouse.tables import get_tables, to_stored_body
 from sluicegate.processors.gate import earlier_agents
 from sluicegate.schemas import events as ev
+from sluicegate.worker.handlers import name_conversation
 from tests.support.worlds.chain_world import (
     APPROVAL,
     FLOW,
@@ -121,7 +123,28 @@ def test_naming_a_parent_tells_the_agent_nothing() -> None:
     question = world.events("approval.requests", ev.Relay)[0].question
     journal = b"".join(record.value for record in world.log.records("job.decisions") if record.key == b"payer")
     assert question is not None
-    assert [text.encode() in journal for text in ("planner", "secret-user", question.call_hash)] == [True, False, False]
+    assert [text.encode() in journal for text in ("planner", question.call_hash)] == [True, False]
+    assert "secret-user" not in repr(world.last("job.decisions", ev.Decision)), "the agent API passes decisions on"
+
+
+@pytest.mark.parametrize("way", ["parent", "run"])
+def test_no_earlier_owner_or_user_releases_a_held_output(way: str) -> None:
+    """Tess could otherwise read and release what output review keeps from her."""
+    world = ChainWorld()
+    (grant,) = world.grants(world.hand_on(way, on_behalf_of="tess"))
+    world.start(grant)
+    world.finish(grant, b'{"key": "AKIAQ7R2M4XK9TWB3ZND"}')
+    request = world.request(grant.job_id)
+    assert request.kind == "output"
+    assert [is_barred(request, person) for person in ("mona", "tess", "carl")] == [True, True, False]
+
+
+def test_two_agents_that_start_one_workflow_share_no_kept_process() -> None:
+    """Both name the same conversation, and all their jobs have the workflow as their agent."""
+    world = ChainWorld()
+    jobs = [world.hand_on("run", agent=agent, correlation_id="chat") for agent in ("planner", "planner", "broker")]
+    first, second, other = (name_conversation(*world.grants(job_id)) for job_id in jobs)
+    assert first == second != other
 
 
 @pytest.mark.parametrize(("way", "approvers"), [("parent", []), ("run", ["bea"])])

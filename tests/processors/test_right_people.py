@@ -12,7 +12,8 @@ from sluicegate.policies.rules.money import Money
 from sluicegate.policies.snapshot import compile as compiling
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.desk import changes, verdict_checks
-from sluicegate.schemas.events import Closed, RequestEscalated, RequestOpened
+from sluicegate.processors.notify.notifications import NotificationBuilder
+from sluicegate.schemas.events import Closed, Journal, RequestEscalated, RequestOpened
 from sluicegate.testing import Gate
 from tests.support.worlds.finance_world import (
     ALLOW,
@@ -258,3 +259,12 @@ def test_auditors_notice_a_step_that_breaks_a_rule(
         forged = scene()
     assert forged.verify().faults
     assert fault in " ".join(forged.list_proof_faults())
+
+
+def test_the_next_queue_is_told_of_a_new_request() -> None:
+    """A channel that listens only for opened requests must hear of it, and nothing was overdue."""
+    world = FinanceWorld(first=[ask("a", route="clerks")], second=[ask("b", route="treasury")])
+    world.approve(world.pay(50), "carl")
+    builder = NotificationBuilder()
+    built = [builder.build(event, event.cause) for event in world.events("approval.events", Journal)]
+    assert [(one.subject, one.queue) for one in built if one] == [("opened", "clerks"), ("opened", "treasury")]

@@ -25,7 +25,7 @@ from sluicegate.cli import output
 from sluicegate.cli.configuration import load_settings, resolve_actor
 from sluicegate.cli.jobs.runs import control_run, parse_run_id
 from sluicegate.cli.log.dead_letters import list_paused_by_gate
-from sluicegate.cli.operate.losses import warn_of_loss
+from sluicegate.cli.operate.losses import list_and_warn, warn_of_loss
 from sluicegate.cli.options import AsOperator, AsPerson, JsonOption, ReasonOption, WaitOption
 from sluicegate.cli.output import Output
 from sluicegate.cli.policy import acknowledgements
@@ -121,6 +121,7 @@ def pause(
         if scope != "everything" or stop:
             raise BadInput("--lost-records needs the scope `everything`, and cannot be combined with --stop-running")
         send_scope_command("records_lost", scope, reason, operator, as_json, "paused and revoked everything")
+        list_and_warn(Output(as_json), load_settings())
         return
     run = parse_run_id(scope)
     if run is not None:

@@ -35,3 +35,15 @@ def warn_of_loss(out: Output, settings: Settings, loss: Loss | None) -> None:
         out.note(f"this folder has no list of the jobs that may have run; see `{FOLDER}/` of each gate and projector")
     out.note("a job whose records were all lost and that is not listed runs again if its agent retries it")
     out.note(HOW_TO_CONTINUE)
+
+
+def list_and_warn(out: Output, settings: Settings) -> None:
+    """After an operator's own report of a loss, list the jobs that were open at the gates of this run folder."""
+    from sluicegate.admin.active_policy import load_control_state
+
+    loss = load_control_state(settings).loss
+    if loss is not None and settings.enrolment is None:  # an enrolled operator does not have the gate's login
+        from sluicegate.processors.lost_jobs import list_open_jobs
+
+        list_open_jobs(settings, loss)
+    warn_of_loss(out, settings, loss)

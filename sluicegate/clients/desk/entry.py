@@ -180,7 +180,7 @@ class Entry:
             output_hash=request.output_hash,
             ended=request.ended,
             approved_by=tuple(request.approved_by),
-            excluded=tuple(request.excluded),
+            excluded=(*request.excluded, *(opened.step_approvers if opened else ())),
             category=request.category,
             tier=(None if opened is None else opened.tier) or request.tier or "high",
             on_timeout=request.on_timeout or "deny",

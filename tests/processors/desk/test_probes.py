@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+import yaml
 from msgspec.structs import asdict, replace
 
 from sluicegate.processors.desk import verdicts
@@ -288,10 +289,13 @@ def test_a_probe_does_not_go_to_another_queue() -> None:
 
 def test_a_single_reviewer_is_warned_about_instead() -> None:
     """The job does not wait for a person who does not exist, and the one alarm names nobody."""
-    world = ProbeWorld(probe_files(ALWAYS))
+    files = probe_files(ALWAYS)
+    reviewers = yaml.safe_load(files["reviewers.yaml"]) | {"queues": {"default": {"members": ["ken"]}}}
+    world = ProbeWorld(files)
     flag(world)
+    world.activate(files | {"reviewers.yaml": yaml.safe_dump(reviewers)})
     for amount in (14, 5_000):
-        world.review(world.refund(amount, on_behalf_of="mia"))
+        world.review(world.refund(amount))
     (alarm,) = world.events("approval.events", ev.Alarmed)
     assert (world.view.open_requests, alarm.code, "ken" in repr(alarm)) == ({}, "probes_missed", False)
 
@@ -355,3 +359,11 @@ def test_a_proof_rejects_a_job_under_a_flagged_reviewers_permit(monkeypatch: pyt
     job_id = world.send(REFUND, {"order": {"id": "o-1", "total_usd": 5}}, "")
     with closing(SignedLog(world)) as log:
         assert "was granted" in str(log.check(job_id).faults)
+
+
+def test_an_agent_cannot_name_the_only_second_reviewer_away() -> None:
+    """The agent claims to act for Mia. The approval of the flagged Ken must still not be enough."""
+    world = ProbeWorld(probe_files(ALWAYS))
+    flag(world)
+    world.review(state := world.refund(5_000, on_behalf_of="mia"))
+    assert state.is_open

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import yaml
+
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.people.offers import can_decide
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -129,3 +131,17 @@ def test_an_offer_is_read_by_those_who_may_take_it() -> None:
     assert (access.may_read("ken", offer.permit_id), access.may_read("rosa", offer.permit_id)) == (True, False)
     world.command_permit("give", offer.permit_id, "ken", offer.permit, queue=offer.queue, excluded=offer.excluded)
     assert access.list_readers(offer.permit_id) == {"ken"}
+
+
+def test_an_offer_ends_with_its_queue() -> None:
+    """Everybody serves a queue that is not listed, but Mia must not inherit the offers of a removed one."""
+    files = draft_coding_files()
+    reviewers = yaml.safe_load(files["reviewers.yaml"]) | {"queues": {"default": {"members": ["ken"]}}}
+    world = PermitWorld(files | {"reviewers.yaml": yaml.safe_dump(reviewers)})
+    world.shell("shopctl orders", user_can_confirm=True)
+    world.answer("confirmed")
+    world.activate(files)
+    offer = world.last("agent.permits", ev.PermitOffered)
+    assert not KeyAccess(world).may_read("mia", offer.permit_id)
+    world.command_permit("give", offer.permit_id, "mia", offer.permit, queue=offer.queue, excluded=offer.excluded)
+    assert "no longer has the queue" in world.last("job.decisions", ev.Refused).message

@@ -224,7 +224,7 @@ def test_a_job_that_waited_for_room_counts_from_when_it_was_first_judged() -> No
     world.advance(5)
     world.decide("j1", "deny")
     refund(world, "j3", 60)
-    world.decide("j3", "deny")
+    world.decide("j3", "approve")  # a denied amount would leave the total
     world.advance(20)
     assert [event.job_id for event in world.events("job.decisions", Decision)] == ["j1", "j3", "j2"]
     assert impact(world, SPLIT).after.decisions == {"REQUIRE_APPROVAL": 2, "ALLOW": 1}

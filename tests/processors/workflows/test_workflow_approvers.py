@@ -7,7 +7,9 @@ from typing import Any, Final
 
 import pytest
 
+from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.people.offers import can_decide
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
 from sluicegate.schemas import events as ev
@@ -128,3 +130,14 @@ def test_no_shipped_workflow_can_be_skipped() -> None:
     assert [list_warnings(read_folder(BUNDLES / name)) for name in ("workflows", "demo")] == [[], []]
     with Gate(BUNDLES / "workflows") as gate:
         assert gate.submit("job.transfer.send", {"amount_usd": 49_000}, agent="release-bot").state == "waiting"
+
+
+def test_a_step_is_not_offered_to_the_approver_of_an_earlier_step() -> None:
+    """The desk would refuse that person's verdict."""
+    world, fold = ChainWorld(flow=flow(APPROVAL, APPROVAL, PAYMENT)), DeskFold()
+    world.begin()
+    world.approve(*world.list_open(), "carl")
+    for _, event in world.read("approval.requests", "approval.events"):
+        fold.apply(event)
+    (request,) = fold.open()
+    assert [can_decide(world.policy.desk, request, person) for person in ("carl", "cleo")] == [False, True]
