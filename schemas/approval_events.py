@@ -141,6 +141,7 @@ class ApprovalRequest(Event, kw_only=True):
     earlier_agents: EarlierAgents = []
     unlocks: Unlocks = []
     separate_step: SeparateStep | None = None
+    separate_groups: Annotated[list[str], "its groups; who has approved a step of its run for others is barred"] = []
     raw: Annotated[Sealed | None, "a quarantined output; its key is given only after a recorded view"] = None
     redaction_details: Annotated[list[RedactionDetail], "what a release with redaction would remove"] = []
     output_hash: OutputHash | None = None

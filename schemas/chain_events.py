@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 
 from sluicegate.schemas.approval_events import IdenticalCall
-from sluicegate.schemas.records import AgentId, Ancestor, Event, JobId, Level, Parents
+from sluicegate.schemas.records import AgentId, Ancestor, Event, FreedOutcome, JobId, JobTopic, Level, Parents
 
 CallHash = Annotated[str, "the `call_hash` that the job would have if the earlier agent had submitted it"]
 QuestionSeq = Annotated[int, "seq of the journal event with which the question was asked"]
@@ -36,7 +36,7 @@ class InheritedDenial(msgspec.Struct, kw_only=True, frozen=True):
     """A person's denial that stands against the identical call of an ancestor."""
 
     call: IdenticalCall
-    has_conversation: Annotated[bool, "whether the ancestor names a conversation"]
+    has_conversation: Annotated[bool, "whether it was given in the ancestor's conversation"]
 
 
 class ChainAnswer(msgspec.Struct, kw_only=True):
@@ -61,8 +61,16 @@ class DenialChange(msgspec.Struct, kw_only=True):
     lifted: Annotated[list[str], "ids of the denied requests that an approval has overruled"] = []
 
 
+class FreedJob(msgspec.Struct, kw_only=True):
+    """How a workflow's job has ended that a promotion of an earlier agent would free."""
+
+    topic: JobTopic
+    level: Annotated[int, "the level of that agent at which the job would not have waited"]
+    outcome: FreedOutcome
+
+
 class RelayEvent(Event, kw_only=True):
-    """A message about a job or a run for the state of another key. It has one of its last three fields."""
+    """A message about a job or a run for the state of another key. It has one of its last four fields."""
 
     job_id: Annotated[JobId, "id of the job that was handed on; empty for a run"]
     agent_id: AgentId
@@ -71,6 +79,7 @@ class RelayEvent(Event, kw_only=True):
     question: ChainQuestion | None = None
     answer: ChainAnswer | None = None
     denial: DenialChange | None = None
+    freed: FreedJob | None = None
 
 
 class Relay(RelayEvent, kw_only=True):

@@ -259,6 +259,7 @@ class Granted(SubmissionEvent, kw_only=True):
     on_behalf_of: OnBehalfOf | None = None
     user_source: UserSource = "agent"
     ancestors: Annotated[list[Ancestor], "the agents and users from which the work was handed on"] = []
+    queue: Annotated[str | None, "the queue that the job's rules ask, if any; it also decides a held output"] = None
     judged_tags: JudgedTags = []
     title: JobTitle | None = None
     runner_id: Annotated[

@@ -142,6 +142,10 @@ JudgedTags = Annotated[list[str], "risk tags of the topic and of the agent, sort
 Level = Annotated[int, "autonomy level of the agent; null where the policy has no levels"]
 ModelId = Annotated[str, "name of the model that reviews first"]
 OnBehalfOf = Annotated[str, "the person for whom the agent acts"]
+FreedOutcome = Annotated[
+    Literal["objected", "failed", "succeeded", "approved"],
+    "how a job counts for a promotion; `approved` is a success after a person's approval",
+]
 UserSource = Annotated[
     Literal["agent", "token", "front_end"],
     "who has named `on_behalf_of`: the `agent` only claims a user, while a `token` or a `front_end` authenticates one",

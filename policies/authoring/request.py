@@ -69,7 +69,7 @@ def preview_request(
         queue=settings.queue,
         tier=settings.tier,
         on_timeout=settings.on_timeout,
-        timeout_sec=timeout_sec if settings.timeout_sec is None else settings.timeout_sec,
+        timeout_sec=settings.resolve_timeout_sec(timeout_sec),
         people=tuple(_describe_approvers(judgement.rules, settings)),
         escalates_to=policy.desk.get_escalation_queue(settings.queue),
         extension_sec=settings.extension_sec,

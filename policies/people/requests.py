@@ -26,7 +26,12 @@ from msgspec.structs import replace
 
 from sluicegate.policies.documents.desk import APPROVALS_MAX, PERMIT_SEC_MAX
 from sluicegate.policies.parsing.patterns import Glob
-from sluicegate.policies.rules.claims import find_sure_confidence, remove_doubt
+from sluicegate.policies.rules.claims import (
+    find_sure_confidence,
+    remove_assurance,
+    remove_doubt,
+    select_assurance_tests,
+)
 from sluicegate.policies.rules.evaluate import FactValue, Subject, can_all_fail, find_missing_facts
 from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
@@ -91,6 +96,11 @@ class RuleSettings(msgspec.Struct, frozen=True):
     defers_to_rules: bool = False
     """Whether the people of the job's other rules take the place of the default queue, as for an `ask`."""
 
+    @property
+    def names_people(self) -> bool:
+        """Whether the rule names a queue or a group."""
+        return bool(self.route) or any(quorum.groups for quorum in self.any_of)
+
     def resolve_on_timeout(self, implied: TimeoutAction) -> TimeoutAction:
         """Return what happens after the deadline. ``implied`` is the default that follows from the action's tier.
 
@@ -126,6 +136,14 @@ class RequestSettings(msgspec.Struct, frozen=True):
     thresholds: list[Threshold]
     extension_sec: int
     counts_working_hours: bool = False
+    needs_default_time: bool = False
+    """Whether a rule without a deadline lets silence approve. No other rule can shorten the time to object to that."""
+    separate_groups: list[str] = []
+    """The queues and roles that the rules name, and whose approvers may count for no other group."""
+
+    def resolve_timeout_sec(self, default_sec: int) -> int:
+        """Return how long people have, given the setting `request_timeout_sec`."""
+        return max(self.timeout_sec or default_sec, default_sec if self.needs_default_time else 0)
 
 
 class RequestedAction(msgspec.Struct, frozen=True):
@@ -177,6 +195,7 @@ class RequestPolicy:
             for entry in (() if contract is None else contract.routes)
         )
         self._sure_confidence = find_sure_confidence(test for route in self._routes for test in route.tests)
+        self._assurance_tests = select_assurance_tests(test for route in self._routes for test in route.tests)
         self.used_facts = frozenset(test.fact for route in self._routes for test in route.tests)
         """The facts that decide the queue of a request."""
         self.references = {f"category {category}": queue for category, queue in self._routing.items()}
@@ -209,8 +228,16 @@ class RequestPolicy:
     def _list_contract_queues(self, action: Action, requested: RequestedAction) -> list[str | None]:
         all_tags = requested.tags, requested.tags - requested.claimed_tags
         all_facts = requested.facts, remove_doubt(requested.facts, self._sure_confidence)
-        variants = (replace(requested, tags=tags, facts=facts) for tags in all_tags for facts in all_facts)
-        return [*dict.fromkeys(queue for one in variants for queue in self._iter_possible_queues(one, action.category))]
+        queues: list[str | None] = []
+        for variant in (replace(requested, tags=tags, facts=facts) for tags in all_tags for facts in all_facts):
+            queues += self._iter_possible_queues(variant, action.category)
+            if (facts := remove_assurance(variant.facts, self._assurance_tests)) is not None:
+                queues += filter(None, self._iter_possible_queues(replace(variant, facts=facts), action.category))
+        return [*dict.fromkeys(queues)]
+
+    def may_be_routed(self, requested: RequestedAction) -> bool:
+        """Return whether one of the contract's `routes` can apply to an action."""
+        return any(route.matches(requested) is not False for route in self._routes)
 
     @property
     def _default_queue(self) -> str:
@@ -266,7 +293,8 @@ class RequestPolicy:
         """
         by_layer = layer_settings or {}
         rule_settings = [(rule, by_layer.get(rule.layer) or self.get_rule_settings(rule)) for rule in rules]
-        queue, thresholds = self._resolve_people(rule_settings, self._list_contract_queues(action, requested))
+        by_contract = self._list_contract_queues(action, requested)
+        queue, thresholds, separate_groups = self._resolve_people(rule_settings, by_contract)
         action_tier = compute_tier(action, requested)
         tier = max(
             (settings.tier or action_tier for _, settings in rule_settings), key=TIERS.index, default=action_tier
@@ -285,18 +313,20 @@ class RequestPolicy:
             on_timeout=on_timeout,
             # If silence approves, the longest time to object is the strictest.
             timeout_sec=max(timeouts, default=None) if on_timeout == "approve" else min(timeouts, default=None),
+            needs_default_time=on_timeout == "approve" and len(timeouts) < len(rule_settings),
             thresholds=thresholds,
+            separate_groups=separate_groups,
             extension_sec=min((settings.extension_sec for _, settings in rule_settings), default=0),
             counts_working_hours=any(settings.counts_working_hours for _, settings in rule_settings),
         )
 
     def _resolve_people(
         self, rules: Sequence[tuple[RuleRef, RuleSettings]], by_contract: Sequence[str | None]
-    ) -> tuple[str, list[Threshold]]:
-        """Return a request's first queue and its thresholds. No rule's people depend on another layer."""
+    ) -> tuple[str, list[Threshold], list[str]]:
+        """Return a request's first queue, thresholds and separate groups. No rule's people depend on another layer."""
         routes = [settings.route for _, settings in rules if settings.route]
         first = next(filter(None, [*routes, *by_contract]), self._default_queue)
-        has_named_people = any(one.route or any(quorum.groups for quorum in one.any_of) for _, one in rules)
+        has_named_people = any(settings.names_people for _, settings in rules)
         thresholds: list[Threshold] = []
         implicit: list[Threshold] = []
         for rule, settings in rules:
@@ -312,10 +342,11 @@ class RequestPolicy:
                         own.append(replace(base, groups=[queue], is_route=True, allows_same_person=is_shared))
                 thresholds += own or ([base] if settings.any_of else [])
                 implicit += [] if settings.any_of else own
+        separate_groups = sorted({group for one in thresholds if not one.allows_same_person for group in one.groups})
         if all(not one.groups or (one.is_route and one.groups == [first]) for one in thresholds):
             # Only one queue is asked, so "one person of the request's queue" needs no threshold.
             thresholds = [one for one in thresholds if one not in implicit]
-        return first, thresholds
+        return first, thresholds, separate_groups
 
     def add_unlocked(
         self, own: RequestSettings, unlocks: Sequence[UnlockedAction], *, is_about_job: bool

@@ -49,6 +49,20 @@ def remove_doubt(facts: Mapping[str, FactValue], sure_confidence: float) -> Mapp
     return {**facts, CONFIDENCE: sure_confidence} if is_unsure else facts
 
 
+def remove_assurance(facts: Mapping[str, FactValue], tests: Iterable[FactTest]) -> Mapping[str, FactValue] | None:
+    """Return the facts without the confidence if it passes one of these tests, and otherwise None."""
+    try:
+        is_assured = any(find_missing_facts([test], facts) == () for test in tests)
+    except Exception:  # noqa: BLE001 (`evaluate` reports a fact that cannot be read)
+        return None
+    return {name: value for name, value in facts.items() if name != CONFIDENCE} if is_assured else None
+
+
+def select_assurance_tests(tests: Iterable[FactTest]) -> list[FactTest]:
+    """Return the comparisons that an agent can pass by stating a high confidence."""
+    return [test for test in tests if (test.fact, test.operator) == (CONFIDENCE, "above")]
+
+
 def iter_unclaimed(subject: Subject, sure_confidence: float) -> Iterator[Subject]:
     """Yield the job without its agent's doubt, without its agent's tags, and without both, where that differs."""
     subjects = [subject]

@@ -48,11 +48,17 @@ from sluicegate.policies.output.review import UNREAD, Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.parsing.work import uncounted
-from sluicegate.policies.people.requests import RequestPolicy
+from sluicegate.policies.people.requests import RequestedAction, RequestPolicy
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.actions import DEFAULT_POOL, Action, Actions, put_in_cache
 from sluicegate.policies.rules.anomaly import Sketch, read_baseline
-from sluicegate.policies.rules.claims import find_sure_confidence, iter_unclaimed, join_judgements
+from sluicegate.policies.rules.claims import (
+    find_sure_confidence,
+    iter_unclaimed,
+    join_judgements,
+    remove_assurance,
+    select_assurance_tests,
+)
 from sluicegate.policies.rules.conditions import AGENT_FACTS, CompiledCondition
 from sluicegate.policies.rules.constraints import (
     Constraints,
@@ -61,7 +67,7 @@ from sluicegate.policies.rules.constraints import (
     merge_constraints,
 )
 from sluicegate.policies.rules.evaluate import RANKS, Judgement, ResidualRule, Residue, Subject, evaluate
-from sluicegate.policies.rules.facts import DONE_BEFORE, compile_fact_tests
+from sluicegate.policies.rules.facts import DONE_BEFORE, FactTest, compile_fact_tests
 from sluicegate.policies.rules.index import RuleIndex
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.policies.rules.windows import Window, parse_window, parse_windows
@@ -253,14 +259,52 @@ class CompiledPolicy:
         return tags | self.output_policy.phrase_classes if action.phrases else tags
 
     def _judge_with_and_without_claims(self, subject: Subject) -> Judgement:
-        judgement = self._judge_by_rules(subject)
+        judgement = self._judge_with_hidden_rules(subject)
         for unclaimed in iter_unclaimed(subject, self._sure_confidence):
-            other = self._judge_by_rules(unclaimed)
+            other = self._judge_with_hidden_rules(unclaimed)
             # A policy that gives an action no tags relies on the agent's, so it means them to replace its fallback.
             relies_on_tags = subject.risk_tags and not unclaimed.risk_tags
             if not (relies_on_tags and all(map(self._is_fallback, other.rules))):
                 judgement = join_judgements(judgement, other, self._rules_by_key, self.constraint_types)
         return judgement
+
+    def _judge_with_hidden_rules(self, subject: Subject) -> Judgement:
+        """Judge by the rules, and add a requirement that a high confidence or a further layer would hide."""
+        judgement = self._judge_by_rules(subject)
+        if self._assurance_tests and (facts := remove_assurance(subject.facts, self._assurance_tests)) is not None:
+            other = self._judge_by_rules(msgspec.structs.replace(subject, facts=facts))
+            judgement = self._join_unless_fallback(judgement, other)
+        if judgement.decision == "REQUIRE_APPROVAL" and self._hides_routed_default(subject, judgement):
+            judgement = msgspec.structs.replace(judgement, rules=(*judgement.rules, self._default.ref))
+        return judgement
+
+    def _join_unless_fallback(self, judgement: Judgement, other: Judgement) -> Judgement:
+        observed = judgement.observed and self._join_unless_fallback(judgement.observed, other.observed or other)
+        if RANKS[other.decision] >= RANKS["REQUIRE_APPROVAL"] and not all(map(self._is_fallback, other.rules)):
+            judgement = join_judgements(judgement, other, self._rules_by_key, self.constraint_types)
+        return msgspec.structs.replace(judgement, observed=observed)
+
+    def _hides_routed_default(self, subject: Subject, judgement: Judgement) -> bool:
+        """Return whether rules with their own people have replaced a default that one of the `routes` would apply to.
+
+        A layer that only allows small payments relies on the default for large ones, whatever other layers ask.
+        """
+        requests, default = self.requests, self._default.ref
+        if default.decision != "REQUIRE_APPROVAL":
+            return False
+        if not all(requests.get_rule_settings(rule).names_people for rule in judgement.rules):
+            return False
+        if not requests.may_be_routed(RequestedAction.from_subject(subject)):
+            return False
+        residues = self._compute_residues(subject, subject.level)
+        residue, deciding = residues.enforced_rules or residues.all_rules, {rule.layer for rule in judgement.rules}
+        others = tuple(layer for layer in residue.layers if layer[0].ref.layer not in deciding)
+        can_allow = any(rule.rank < RANKS["REQUIRE_APPROVAL"] for layer in others for rule in layer)
+        return can_allow and default in evaluate(msgspec.structs.replace(residue, layers=others), subject.facts).rules
+
+    @cached_property
+    def _assurance_tests(self) -> list[FactTest]:
+        return select_assurance_tests(test for rule in self._rules_by_key.values() for test in rule.tests)
 
     @cached_property
     def _sure_confidence(self) -> float:

@@ -22,6 +22,7 @@ from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument, ThresholdEntry
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.hours import Hours
+from sluicegate.policies.people.requests import DEFAULT_QUEUE
 from sluicegate.policies.people.requirement_checks import check_requirements
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX, DeskTerms
 from sluicegate.policies.people.timeout_checks import check_timeout_approvals
@@ -165,6 +166,9 @@ def _check_routes(source: Source, model: BaseModel | None, reviewers: ReviewersD
     elif isinstance(model, docs.AuditDocument):
         for category, queue in model.audit.routing.items():
             _check_queue(source, ("audit", "routing", category), queue, reviewers)
+        if len(reviewers.queues) > 1 and DEFAULT_QUEUE not in {*model.audit.routing, *reviewers.queues}:
+            message = "every reviewer can read the audit samples that `routing` sends to no queue"
+            source.add_fault(("audit",), message, "add `routing: { default: QUEUE }`", at_key=True, severity="warning")
         if model.audit.escalation is not None:
             _check_queue(source, ("audit", "escalation"), model.audit.escalation, reviewers)
     elif isinstance(model, ReviewersDocument):

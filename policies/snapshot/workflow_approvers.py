@@ -41,7 +41,7 @@ def build_ask(definition: Definition, step: Step, attempts: int = 1) -> Ask:
         on_timeout=on_timeout,
         approvals=step.approvals,
         route=step.route,
-        separate_step=step.name if step.name in separate and len(separate) > 1 else None,
+        separate_step=step.name if step.name in separate and (len(separate) > 1 or step.route) else None,
     )
 
 

@@ -12,9 +12,9 @@ from sluicegate.files.faults import Fault
 from sluicegate.files.reading import read_source
 from sluicegate.files.source import as_mapping
 from sluicegate.policies.documents.definition import Definition, Step
-from sluicegate.policies.people.requests import make_ask_rule
+from sluicegate.policies.people.requests import RequestedAction, make_ask_rule
 from sluicegate.policies.people.terms import DeskTerms
-from sluicegate.policies.people.thresholds import Thresholds, count_unfilled
+from sluicegate.policies.people.thresholds import Thresholds, count_unfilled, list_named_groups
 from sluicegate.policies.rules.evaluate import RANKS, Subject, find_missing_facts
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
@@ -56,30 +56,56 @@ def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fau
 
 def _iter_skippable(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:
     steps = definition.steps
-    approvals = (name for name, step in steps.items() if step.type == "approval")
+    approvals = (step for step in steps.values() if step.type == "approval")
+    guards = {name: approval for approval in approvals for name in find_unlocked_actions(steps, approval.name)}
     agents = [agent_id for agent_id in policy.agents if not agent_id.startswith(WORKFLOW)] or [""]
-    for name in dict.fromkeys(action for approval in approvals for action in find_unlocked_actions(steps, approval)):
+    for name, approval in guards.items():
         step = steps[name]
         if step.allows_direct or policy.get_action(step.topic).only_reads:
             continue
-        if (agent_id := next((one for one in agents if _may_run_unasked(policy, step, one)), None)) is not None:
-            who = f"`{agent_id}`" if agent_id else "an agent"
-            message = f"{who} can submit `{step.topic}` directly, and so skip the workflow's approval"
-            condition = f"`agent: {{ one_of: [{WORKFLOW}{step.workflow}] }}`"
-            yield step, message, f"add {condition} to the rule that allows it, or give the step `allow_direct: true`"
+        for agent_id in agents:
+            if (shortcut := _find_shortcut(policy, approval, step, agent_id)) is not None:
+                who, (way, fix) = f"`{agent_id}`" if agent_id else "an agent", shortcut
+                message = f"{who} can {way} directly, and so skip the workflow's approval"
+                yield step, message, f"{fix}, or give the step `allow_direct: true`"
+                break
 
 
-def _may_run_unasked(policy: CompiledPolicy, step: Step, agent_id: str) -> bool:
-    """Return whether the rules can allow an agent's own job on a step's topic, at some level and for some facts."""
+def _find_shortcut(policy: CompiledPolicy, approval: Step, step: Step, agent_id: str) -> tuple[str, str] | None:
+    """Return how an agent can get a step's action without its approval, and how to prevent that."""
+    own_id, subjects = WORKFLOW + step.workflow, _list_subjects(policy, step, agent_id)
+    if any(_may_allow(policy, subject) for subject in subjects):
+        return f"submit `{step.topic}`", f"add `agent: {{ one_of: [{own_id}] }}` to the rule that allows it"
+    if not any(_may_allow(policy, subject) for subject in _list_subjects(policy, step, own_id)):
+        return None  # the rules hold this job whoever submits it
+    is_outside = not approval.name.startswith(step.name[: step.name.rfind(".") + 1])
+    if is_outside and policy.workflows.can_start(agent_id, step.workflow):
+        return f"start the workflow `{step.workflow}`", f"give that workflow `agents: [{WORKFLOW}{approval.workflow}]`"
+    if approval.route and any(_asks_only_others(policy, subject, approval.route) for subject in subjects):
+        return (
+            f"ask other people for `{step.topic}`",
+            f"deny that job topic to agents, or route it to `{approval.route}`",
+        )
+    return None
+
+
+def _list_subjects(policy: CompiledPolicy, step: Step, agent_id: str) -> list[Subject]:
+    """Return an agent's own job on a step's topic at each level, with unknown facts."""
     action, agent = policy.get_action(step.topic), policy.get_agent(agent_id)
     if agent is not None and agent.pools is not None and action.pool not in (*agent.pools, AGENT_POOL):
-        return False
+        return []
     facts = list_computed_facts(policy, step.topic, agent_id) | read_step_facts(policy, step.topic, agent_id, None)
-    return any(
-        _may_allow(policy, Subject(step.topic, merge_tags(action, tags), agent_id, facts=facts, level=level))
+    return [
+        Subject(step.topic, merge_tags(action, tags), agent_id, facts=facts, level=level)
         for tags in {(), step.risk_tags}
         for level in policy.levels or [0]
-    )
+    ]
+
+
+def _asks_only_others(policy: CompiledPolicy, subject: Subject, queue: str) -> bool:
+    judgement, requested = policy.judge(subject), RequestedAction.from_subject(subject)
+    terms = policy.requests.resolve_settings(judgement.rules, policy.get_action(subject.topic), requested)
+    return judgement.decision == "REQUIRE_APPROVAL" and queue not in (terms.queue, *list_named_groups(terms.thresholds))
 
 
 def _may_allow(policy: CompiledPolicy, subject: Subject) -> bool:

@@ -91,10 +91,14 @@ def raise_alarm(ctx: DeskContext, code: str, message: str, entry: RequestEntry, 
     )
 
 
-def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
+def escalate_until_staffed(
+    ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, *, stops_when_met: bool = False
+) -> None:
     """Escalate a request until enough people who may decide it are available, with one alarm for each other queue."""
     visited = {entry.queue}
     while entry.probe is None and not is_staffed(ctx, entry, request):
+        if stops_when_met and not build_thresholds(ctx, entry, request).list_unmet(list_approvers(entry)):
+            return
         if has_available_reviewer(ctx, entry, request):
             code, reason = "nobody_there", f"too few people in queue `{entry.queue}` can decide this before it expires"
         elif has_eligible_reviewer(ctx, entry, request):
@@ -114,16 +118,22 @@ def escalate_until_staffed(ctx: DeskContext, entry: RequestEntry, request: Appro
         escalate(ctx, request, entry, queue, reason=reason, renews_deadline=request.counts_working_hours)
 
 
-def move_to_next_approvers(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
-    """If a request needs nothing more from its current queue, move it to the next queue that must approve it."""
-    thresholds = build_thresholds(ctx, entry, request)
-    unmet = [one for alternatives in thresholds.list_unmet(list_approvers(entry)) for one in alternatives]
-    needed = [queues for one in unmet if (queues := thresholds.list_queues(one))]
-    if needed and not any(entry.queue in queues for queues in needed):
+def move_to_next_approvers(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """If a request needs nothing more from its current queue, move it to the next queue that must approve it.
+
+    Return True if that has completed its approvals: the next queue is away, and its stand-ins have approved already.
+    """
+    for moves in range(len(request.thresholds) + 1):
+        thresholds = build_thresholds(ctx, entry, request)
+        unmet = [one for alternatives in thresholds.list_unmet(list_approvers(entry)) for one in alternatives]
+        needed = [queues for one in unmet if (queues := thresholds.list_queues(one))]
+        if not needed or any(entry.queue in queues for queues in needed):
+            return bool(moves) and not unmet
         queue_before = entry.enter(needed[0][-1])
         entry.escalates_at_ms = escalates_at_ms(ctx, entry, request)
         journal_move(ctx, request, entry, queue_before, reason=f"queue `{queue_before}` has approved", is_routine=True)
-        escalate_until_staffed(ctx, entry, request)
+        escalate_until_staffed(ctx, entry, request, stops_when_met=True)
+    return False
 
 
 def renew_deadline(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import ApprovalRequest
 from sluicegate.streams.contract.topics import DAY_MS
@@ -20,18 +21,19 @@ RETENTION_MS: Final = 2 * 366 * DAY_MS
 
 class _RunApprovers(msgspec.Struct):
     step_by_person: dict[str, str]
+    groups_by_step: dict[str, list[str]]
     forget_at_ms: int
-
-
-def _get_separate_step(request: ApprovalRequest) -> str | None:
-    return None if request.kind == "second_review" else request.separate_step
 
 
 def load_other_steps(ctx: DeskContext, request: ApprovalRequest) -> dict[str, str]:
     """Return the people who may not decide a request, each with the other step of its run that they have approved."""
-    step = _get_separate_step(request)
-    stored = None if step is None else ctx.get(f"run/{request.run_id}", _RunApprovers)
-    return {} if stored is None else {person: other for person, other in stored.step_by_person.items() if other != step}
+    step, groups = request.separate_step, {*request.separate_groups}
+    is_separate = (step or groups) and request.kind != "second_review"
+    if not is_separate or (stored := ctx.get(f"run/{request.run_id}", _RunApprovers)) is None:
+        return {}
+    # A job that its own rules hold may be approved by somebody who has approved a step for the same group.
+    barring = {other for other, asked in stored.groups_by_step.items() if other != step and groups.isdisjoint(asked)}
+    return {person: other for person, other in stored.step_by_person.items() if other in barring}
 
 
 def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> str | None:
@@ -42,8 +44,9 @@ def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
 
 def record_approval(ctx: DeskContext, request: ApprovalRequest, people: Iterable[str]) -> None:
     """Remember that an approval of a request was given by, or for, these people."""
-    if (step := _get_separate_step(request)) is not None:
+    if (step := request.separate_step) is not None and request.kind != "second_review":
         name = f"run/{request.run_id}"
         stored = ctx.get(name, _RunApprovers)
         steps = (stored.step_by_person if stored else {}) | dict.fromkeys(people, step)
-        ctx.put_expiring(name, _RunApprovers(steps, ctx.at_ms + RETENTION_MS), queue="runs", new=stored is None)
+        groups = (stored.groups_by_step if stored else {}) | {step: sorted(list_asked_groups(request))}
+        ctx.put_expiring(name, _RunApprovers(steps, groups, ctx.at_ms + RETENTION_MS), queue="runs", new=stored is None)

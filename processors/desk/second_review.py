@@ -2,7 +2,7 @@
 
 This shows whether reviewers approve too easily. If an approval is drawn, what happens depends on the request's tier:
 
-    high risk   the request stays open, and the job waits until one more person has decided
+    high risk   the request stays open, and the job waits until one more person of each group has decided
     otherwise   the job is approved, and a new request of the kind `second_review` is opened
 
 The sample is drawn with the epoch's secret key, as for audits. Nobody can predict it, and everybody can check it once
@@ -21,9 +21,9 @@ import msgspec
 from sluicegate.policies.documents.probes import ModelEntry
 from sluicegate.policies.trust.sampling import format_probability
 from sluicegate.processors.desk import scores
-from sluicegate.processors.desk.eligibility import get_voters
+from sluicegate.processors.desk.eligibility import build_thresholds, get_voters
 from sluicegate.processors.desk.resolve import escalate_until_staffed, open_request
-from sluicegate.processors.desk.staffing import has_available_reviewer, ignore_claims
+from sluicegate.processors.desk.staffing import has_available_reviewer, ignore_claims, iter_available
 from sluicegate.processors.desk.state import DeskContext, RequestEntry, entry_name, is_high_risk
 from sluicegate.schemas.events import Alarmed, ApprovalRequest, SecondReviewDrawn
 from sluicegate.schemas.ids import derive_id
@@ -40,10 +40,18 @@ def draw_before_grant(ctx: DeskContext, entry: RequestEntry, request: ApprovalRe
     _journal_draw(ctx, request, epoch, probability, is_drawn=is_drawn, before_grant=True)
     if not is_drawn:
         return False
-    entry.in_second_review = True
+    entry.in_second_review, entry.first_votes = True, len(entry.votes)
     ctx.put(entry_name(request.request_id), entry)
     escalate_until_staffed(ctx, entry, request)
     return True
+
+
+def needs_another_group(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Return whether a second review lacks a group that has somebody left. A clerk must not replace the treasury."""
+    split = build_thresholds(ctx, entry, request).split_by_requirement
+    reviewers = split({vote.member for vote in entry.votes[entry.first_votes :]})
+    available = split({*iter_available(ctx, entry, ignore_claims(request))})
+    return any(left and not done for done, left in zip(reviewers, available, strict=True))
 
 
 def draw_after_grant(

@@ -50,7 +50,8 @@ def _iter_voters(
             yield person, voter.member
 
 
-def _iter_available(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> Iterator[str]:
+def iter_available(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> Iterator[str]:
+    """Yield the people for whom somebody can still decide a request before its deadline."""
     terms = ctx.control.desk
     present = (person for person in terms.people if not terms.is_away(person.id, ctx.at_ms, entry.expires_at_ms))
     return (member for _, member in _iter_voters(ctx, entry, request, present))
@@ -58,7 +59,7 @@ def _iter_available(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequ
 
 def has_available_reviewer(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
     """Return whether anybody who may decide a request, also as a delegate, is available before its deadline."""
-    return any(_iter_available(ctx, entry, request))
+    return any(iter_available(ctx, entry, request))
 
 
 def list_approvers(entry: RequestEntry) -> set[str]:
@@ -70,7 +71,7 @@ def is_staffed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) 
     """Return whether enough people are available for what a request needs from its current queue."""
     if not request.thresholds:
         return has_available_reviewer(ctx, entry, request)
-    available, thresholds = {*_iter_available(ctx, entry, request)}, build_thresholds(ctx, entry, request)
+    available, thresholds = {*iter_available(ctx, entry, request)}, build_thresholds(ctx, entry, request)
     unmet = (one for alternatives in thresholds.list_unmet(available | list_approvers(entry)) for one in alternatives)
     return bool(available) and not any(not one.is_route or entry.queue in thresholds.list_queues(one) for one in unmet)
 

@@ -82,6 +82,8 @@ class RequestEntry(msgspec.Struct, kw_only=True, omit_defaults=True):
     shown_to: list[str] = []
     """The people who were shown the whole request while it was open."""
     votes: list[Vote] = []
+    first_votes: int = 0
+    """How many of the votes were given before a second review began."""
     in_second_review: bool = False
     """Whether enough people have approved the request, and a second reviewer must decide now."""
     of_request_id: str | None = None

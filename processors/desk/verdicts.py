@@ -117,7 +117,7 @@ def _resolve_verdict_voter(
 ) -> Voter | Fault:
     """Return the person whom a verdict counts for, or the fault that says why it does not count."""
     if verdict.verdict == "deny":  # whoever has approved an earlier step of a run can still stop the run
-        request = msgspec.structs.replace(request, separate_step=None)
+        request = msgspec.structs.replace(request, separate_step=None, separate_groups=[])
     voter = resolve_voter(ctx, entry, request, person, duty)
     if isinstance(voter, tuple) or verdict.verdict == "deny":
         return voter
@@ -213,9 +213,11 @@ def _count_verdict(
     entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
     votes = list_votes(entry)
     thresholds = build_thresholds(ctx, entry, request)
-    missing = {} if entry.in_second_review else thresholds.count_missing(votes)
+    missing = thresholds.count_missing(votes)
+    if entry.in_second_review:
+        missing = {"": 1} if desk_second.needs_another_group(ctx, entry, request) else {}
     denied = verdict.verdict == "deny" and (entry.in_second_review or thresholds.is_denied(votes))
-    ctx.journal(
+    accepted = ctx.journal(
         VerdictAccepted,
         request_id=request.request_id,
         job_id=request.job_id,
@@ -252,7 +254,9 @@ def _count_verdict(
         resolve(ctx, request, entry, "denied", person, _get_verdicts(entry, "deny"), request.constraints, verdict)
     elif missing or verdict.verdict == "deny":
         ctx.put(entry_name(request.request_id), entry)
-        move_to_next_approvers(ctx, entry, request)
+        if move_to_next_approvers(ctx, entry, request) and verdict.verdict == "approve":
+            accepted.still_needed = []
+            _approve(ctx, verdict, entry, request, person)
     else:
         _approve(ctx, verdict, entry, request, person)
 

@@ -105,6 +105,10 @@ def plan_sample(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules:
     if policy.audit is not None:
         scale = Decimal(1 if epoch is None else epoch.scale)
         inclusion = policy.audit.inclusion(subject.topic, frozenset(subject.risk_tags), subject.facts, scale)
+        # A claimed tag cannot lower the probability, unless the policy gives the action no tags of its own.
+        if subject.claimed_tags and (own_tags := frozenset(subject.risk_tags) - subject.claimed_tags):
+            unclaimed = policy.audit.inclusion(subject.topic, own_tags, subject.facts, scale)
+            inclusion = unclaimed if unclaimed.probability > inclusion.probability else inclusion
     if job.approval.permit_ids:
         rate, stratum = Decimal(repr(policy.permits.audit_rate)), PERMIT_STRATUM
         if rate and job.approval.is_first_use:

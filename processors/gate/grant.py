@@ -123,6 +123,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         Granted,
         **terms,
         retry_safe=action.retry_safe,
+        queue=None if job.judged.terms is None else job.judged.terms.queue,
         ancestors=[*job.chain.ancestors],
         title=job.judged.title,
         runner_id=runner_id,

@@ -6,9 +6,9 @@ arguments and the folder. For example, a reviewer denies a payment in the conver
     the same payment in chat-1    is denied at once, and nobody is asked
     the same payment in chat-2    is judged as usual; if it goes to a reviewer, the request names the denial
 
-There are two cases in which the gate cannot simply deny: the agent names no conversation, or it asks for a person
-explicitly. The call then goes to a reviewer, who sees the denial. Neither a permit, emergency access nor the user's
-confirmation can replace that reviewer, and the reviewer's approval lifts the denial.
+There are two cases in which the gate cannot simply deny: one of the two calls names no conversation, or the agent asks
+for a person explicitly. The call then goes to a reviewer, who sees the denial, even if the rules allow it. Neither a
+permit, emergency access nor the user's confirmation can replace that reviewer, whose approval lifts the denial.
 
 A denial stands for every end user of its conversation, unless both users are authenticated and differ. Otherwise an
 agent could escape a denial by claiming another user.
@@ -39,18 +39,20 @@ DENIED_BEFORE: Final = RuleRef(
     reason="a reviewer has denied an identical call in this conversation",
 )
 """The rule that a decision names if an earlier denial stands."""
-DENIED_FOR_ANCESTOR: Final = RuleRef(
+ASK_AFTER_DENIAL: Final = RuleRef(
     layer="gate",
-    id="denied-for-earlier-agent",
+    id="ask-after-denial",
     content_hash="",
     decision="REQUIRE_APPROVAL",
-    reason="A reviewer has denied an identical call of an agent that has handed this job on",
+    reason="A reviewer has denied an identical call",
 )
-"""The rule that holds an otherwise allowed job, if the denial that it inherits belongs to no conversation."""
+"""The rule that holds an otherwise allowed job, if the job or the denial belongs to no conversation."""
 CALLS_MAX: Final = 5
 """How many waiting calls, and how many denied ones, a request names."""
 REASON_CHARS_MAX: Final = 500
 _QUEUE: Final = "calls"
+_ANYWHERE: Final = " any"
+"""Each denial is also stored under this name, which no conversation can have, for the calls without a conversation."""
 _FOR_ALL: Final = "all"
 _FOR_CLAIMED: Final = "claimed"
 """A denial is stored once for each group of users for whom it stands: all, the claimed ones, or `user:ID`."""
@@ -84,17 +86,22 @@ def _denial_name(call_hash: str, conversation: str, users: str) -> str:
     return f"denial/{call_hash}/{conversation} {users}"
 
 
-def _find_denials(ctx: GateContext, caller: Intent | Ancestor, call_hash: str) -> dict[str, IdenticalCall]:
+def _find_denials(
+    ctx: GateContext, caller: Intent | Ancestor, call_hash: str, *, only_own: bool = False
+) -> dict[str, IdenticalCall]:
     """Return the denials that stand against a job, by the names of their entries.
 
-    A job of `chat-1/helper` can use the permits of `chat-1`, so the denials of `chat-1` stand against it too.
+    A job of `chat-1/helper` can use the permits of `chat-1`, so the denials of `chat-1` stand against it too. Unless
+    ``only_own`` is set, a missing conversation of the job or of a denial can be any conversation.
     """
     # Few calls have a history, so most jobs need only this one lookup.
     if not call_hash or ctx.get(_history_name(call_hash), CallHistory) is None:
         return {}
     user = get_user(caller)
     groups = _FOR_ALL, f"user:{user.id}" if user.is_authenticated else _FOR_CLAIMED
-    conversations = accumulate((caller.correlation_id or "").split("/"), "{}/{}".format)
+    conversations = [*accumulate(caller.correlation_id.split("/"), "{}/{}".format)] if caller.correlation_id else []
+    if not only_own:
+        conversations += [""] if caller.correlation_id else ["", _ANYWHERE]
     names = (_denial_name(call_hash, conversation, users) for conversation in conversations for users in groups)
     entries = {name: ctx.get(name, StandingDenial) for name in names}
     return {name: entry.call for name, entry in entries.items() if entry and entry.forget_at_ms > ctx.at_ms}
@@ -106,17 +113,12 @@ def list_inherited(ctx: GateContext, call_hash: str, ancestors: Iterable[Ancesto
         InheritedDenial(
             # The reviewer's words may be about another user, and naming a parent must not reveal them.
             call=call if ancestor.is_verified else msgspec.structs.replace(call, reason=None),
-            has_conversation=bool(ancestor.correlation_id),
+            has_conversation=bool(_find_denials(ctx, ancestor, call_hash, only_own=True)),
         )
         for ancestor in ancestors
         if ancestor.agent_id == ctx.key
         for call in [*_find_denials(ctx, ancestor, call_hash).values()][:1]
     ]
-
-
-def get_inherited(job: JobEntry) -> tuple[InheritedDenial, ...]:
-    """Return the denials of its ancestors that stand against a job."""
-    return () if job.approval.is_by_person else job.chain.denials
 
 
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
@@ -129,8 +131,10 @@ def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCal
 
 def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Return whether an earlier denial ends a job without a new question to a reviewer."""
-    has_conversation = bool(get_conversation(intent)) or any(one.has_conversation for one in job.chain.denials)
-    return has_conversation and intent.ask is None and find_denial(ctx, intent, job) is not None
+    if intent.ask is not None or job.approval.is_by_person:
+        return False
+    is_inherited = any(denial.has_conversation for denial in job.chain.denials)
+    return is_inherited or bool(_find_denials(ctx, intent, job.call_hash, only_own=True))
 
 
 def list_for_reviewer(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
@@ -178,7 +182,8 @@ def _store_denial(
     _save_calls(ctx, call_hash, [*others, denied])
     user = get_user(caller)
     for users in (f"user:{user.id}", _FOR_CLAIMED) if user.is_authenticated else (_FOR_ALL,):
-        _put(ctx, _denial_name(call_hash, conversation, users), StandingDenial(denied, _compute_expiry(ctx)))
+        for name in (conversation, _ANYWHERE) if conversation else ("",):
+            _put(ctx, _denial_name(call_hash, name, users), StandingDenial(denied, _compute_expiry(ctx)))
 
 
 def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
@@ -191,7 +196,10 @@ def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 def _tell_starter(
     ctx: GateContext, intent: Intent, job: JobEntry, denied: IdenticalCall | None, lifted: list[str]
 ) -> None:
-    if (starter := get_starter(intent)) is not None:
+    if (first := get_starter(intent)) is None:
+        return
+    # If the run names the starter's own jobs as parents, it also belongs to their conversations.
+    for starter in (ancestor for ancestor in intent.ancestors if ancestor.agent_id == first.agent_id):
         change = DenialChange(starter=starter, call_hash=job.call_hash, denied=denied, lifted=lifted)
         send_relay(
             ctx, Relay(job_id=intent.job_id, agent_id=ctx.key, origin="gate", to_key=starter.agent_id, denial=change)

@@ -32,6 +32,7 @@ from sluicegate.processors.gate.requests import (
 from sluicegate.processors.gate.state import (
     GateContext,
     JobEntry,
+    read_time_facts,
 )
 from sluicegate.schemas.events import (
     Fact,
@@ -85,12 +86,6 @@ def judge(
     job.judged.time_facts = read_time_facts(ctx, intent)
     job.judged.is_only_observed = is_only_observed(judgement)
     return Ruling(reading, computed, judgement, rules, as_enforced)
-
-
-def read_time_facts(ctx: GateContext, intent: Intent) -> dict[str, bool | None]:
-    """Return the current values of the facts of `between` on which a decision about a job can depend."""
-    windows = ctx.control.policy.get_time_windows(intent.topic)
-    return {name: ctx.control.is_within(name, hours, ctx.state.at_ms) for name, hours in windows.items()}
 
 
 def is_only_observed(judgement: Judgement) -> bool:
@@ -155,8 +150,8 @@ def _apply_earlier_jobs(
         rule = replace(UNKNOWN_PARENT, reason=job.chain.fault)
     elif identical_calls.is_denied_at_once(ctx, intent, job):
         rule = identical_calls.DENIED_BEFORE
-    elif judgement.decision != "REQUIRE_APPROVAL" and identical_calls.get_inherited(job):
-        rule = identical_calls.DENIED_FOR_ANCESTOR
+    elif judgement.decision != "REQUIRE_APPROVAL" and identical_calls.find_denial(ctx, intent, job) is not None:
+        rule = identical_calls.ASK_AFTER_DENIAL
         return replace(judgement, decision=rule.decision, reason=rule.reason or ""), [rule]
     else:
         return judgement, rules

@@ -63,14 +63,13 @@ def open_request(
         others = identical_calls.list_for_reviewer(ctx, intent, job)
         job.approval.shown_denials = identical_calls.list_denials(others)
         terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated and not job.approval.shown_denials)
-    timeout_sec = None if terms is None else terms.timeout_sec
-    if timeout_sec is None:
-        timeout_sec = ctx.control.settings.request_timeout_sec
+    default_sec = ctx.control.settings.request_timeout_sec
+    timeout_sec = default_sec if terms is None else terms.resolve_timeout_sec(default_sec)
     if intent.ask is not None and intent.ask.timeout_sec is not None:
         timeout_sec = max(1, min(timeout_sec, intent.ask.timeout_sec))
     unmark_in_flight(ctx, job)
     request = build_job_request(ctx, intent, job, kind, rules, reason, ceiling, facts, timeout_sec, terms=terms)
-    if kind == "intent":
+    if terms is not None:
         offer = job.approval.offer
         request.offered_scopes, request.permit = offer.scopes, offer.maximum
         request.conversation_permit = offer.for_conversation
@@ -78,6 +77,8 @@ def open_request(
         request.identical_calls = others
         if (ask := get_workflow_ask(intent, rules)) is not None:
             request.unlocks, request.separate_step = ask.unlocks, ask.separate_step
+        elif intent.agent_id.startswith(WORKFLOW):
+            request.separate_groups = terms.separate_groups
         identical_calls.add_request(ctx, intent, job, request.request_id)
         if first_review is not None:
             request.model_id, request.model_rules, request.user_can_confirm = first_review

@@ -28,7 +28,7 @@ from sluicegate.processors.gate.facts import (
     get_history,
 )
 from sluicegate.processors.gate.grant import grant_job
-from sluicegate.processors.gate.judge import Ruling, judge, read_time_facts
+from sluicegate.processors.gate.judge import Ruling, judge
 from sluicegate.processors.gate.read import ERASED, Content, Unreadable, open_content
 from sluicegate.processors.gate.read_outside import read_within_budget
 from sluicegate.processors.gate.request_limit import refuse_at_request_limit
@@ -44,11 +44,13 @@ from sluicegate.processors.gate.state import (
     PermitOffer,
     close_if_records_lost,
     close_job,
+    describe_conditions,
     get_submission_ids,
     hold_job,
     is_paused_by_gate,
     judged_tags,
     mark_closed,
+    read_time_facts,
     save_job,
     submitted_hash,
     to_canonical_json,
@@ -144,7 +146,7 @@ def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading
 
 def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> None:
     # The agent is not to blame for what has changed while its job waited: the policy, the time, or a reviewer's edit.
-    is_as_submitted = job.submitted_under == ctx.control.policy.snapshot_digest
+    is_as_submitted = job.submitted_under == describe_conditions(ctx, intent)
     rules, subject = ruling.rules, ruling.computed.subject
     if subject.earlier_levels:  # nor for the level of another agent, which could otherwise get a workflow demoted
         rules = [*ctx.control.policy.judge(replace(subject, earlier_levels=())).rules]

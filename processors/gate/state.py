@@ -322,6 +322,8 @@ class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):
     """How the job counts in its agent's trust."""
     domain: str | None = None
     """The autonomy domain in which the job counts; None if it does not count."""
+    freed_for: dict[str, int] = {}
+    """For each agent that has started the job's run, the level that would free the job; empty once they were told."""
     audit_id: str | None = None
     """The id of the request for the job's audit."""
     emergency_request_id: str | None = None
@@ -364,7 +366,7 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
     control_offset: int = -1
     """The control offset when the job arrived. Only revocations after this offset apply to the job."""
     submitted_under: str = ""
-    """The digest of the policy that the agent could know; empty once the job has had a decision."""
+    """What the agent could know, by `describe_conditions`; empty once the job has had a decision."""
     is_in_flight: bool = False
     """Whether the job is counted in `GateState.in_flight`."""
     hold_sec: int = 0
@@ -381,6 +383,17 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
     sample: Sample | None = None
 
 
+def read_time_facts(ctx: GateContext, intent: Intent) -> dict[str, bool | None]:
+    """Return the current values of the facts of `between` on which a decision about a job can depend."""
+    windows = ctx.control.policy.get_time_windows(intent.topic)
+    return {name: ctx.control.is_within(name, hours, ctx.state.at_ms) for name, hours in windows.items()}
+
+
+def describe_conditions(ctx: GateContext, intent: Intent) -> str:
+    """Return a text that changes with the policy, and when one of a job's time windows opens or closes."""
+    return f"{ctx.control.policy.snapshot_digest} {[*read_time_facts(ctx, intent).values()]}"
+
+
 def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntry:
     """Return the entry of a job that has just arrived."""
     active = ctx.control.state.active
@@ -392,7 +405,7 @@ def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntr
         conversation=intent.correlation_id,
         submission_seq=submission_seq,
         control_offset=ctx.control.offset,
-        submitted_under="" if is_policy_newer else ctx.control.policy.snapshot_digest,
+        submitted_under="" if is_policy_newer else describe_conditions(ctx, intent),
         judged=Judged(constraints=intent.constraints),
     )
 

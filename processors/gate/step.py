@@ -405,6 +405,9 @@ def on_relayed(ctx: GateContext, event: Relayed) -> None:
         earlier_agents.answer_question(ctx, event, event.question)
     elif event.answer is not None:
         _on_chain_answer(ctx, event.job_id, event.answer)
+    elif event.freed is not None:
+        ctx.note("chain", f"a job of `{event.agent_id}` counts for a promotion", None, ctx.key)
+        trust.count_freed_job(ctx, event.freed)
     elif (change := event.denial) is not None:
         ctx.note("chain", f"people have decided a job of `{event.agent_id}`", None, ctx.key)
         identical_calls.apply_change(ctx, change)
@@ -486,6 +489,7 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
         return
     if is_destroyed or (job.attempt.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.review.scored, job.review.domain, event.job_id)
+        trust.tell_starters(ctx, job, "failed")
         return
     is_unproven = (
         (job.approval.is_confirmed and not job.approval.is_by_person)
@@ -497,6 +501,7 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     if job.approval.is_by_person:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.review.scored, job.review.domain, event.job_id)
     trust.record_event(ctx, "succeeded", job.review.scored, job.review.domain, event.job_id)
+    trust.tell_starters(ctx, job, "approved" if job.approval.is_by_person else "succeeded")
 
 
 def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:

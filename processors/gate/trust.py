@@ -32,16 +32,20 @@ from sluicegate.policies.trust.autonomy import (
     set_score_level,
 )
 from sluicegate.policies.trust.autonomy import TrustScore as Score
+from sluicegate.processors.base.chains import send_relay
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
-from sluicegate.processors.gate.state import GateContext, JobEntry
+from sluicegate.processors.gate.state import GateContext, JobEntry, decode_intent
 from sluicegate.schemas.events import (
     Closed,
     Finding,
     FindingKind,
+    FreedJob,
+    FreedOutcome,
     Intent,
     LevelChanged,
     LevelChangeType,
+    Relay,
     Resolution,
     RuleRef,
     ScoreChanged,
@@ -133,15 +137,21 @@ def plan_scoring(ctx: GateContext, intent: Intent, job: JobEntry, subject: Subje
     may_wait = job.decision == "REQUIRE_APPROVAL" or job.judged.is_only_observed
     # If the agent has asked for a person, the job would wait at every level. An edited job is not the agent's work.
     may_be_freed = may_wait and intent.ask is None and not job.approval.edits
-    scored.freed_by_level = _find_freeing_level(ctx, subject) if may_be_freed else 0
+    scored.freed_by_level = _find_freeing_level(ctx, subject, subject.level) if may_be_freed else 0
+    starters = (one for one in job.chain.list_agents(ctx.key) if may_be_freed and one.is_verified)
+    levels = {one.agent_id: _find_freeing_level(ctx, subject, one.level or 0) for one in starters}
+    job.review.freed_for = {agent_id: level for agent_id, level in levels.items() if level}
     scored.has_counted_topic = terms.is_counted(intent.topic)
     if scored.has_counted_topic or scored.freed_by_level:
         job.review.domain = terms.get_domain(intent.topic)
 
 
-def _find_freeing_level(ctx: GateContext, subject: Subject) -> int:
-    """Return the lowest higher level that allows a job which the agent's own level does not; 0 if there is none."""
-    policy = ctx.control.policy
+def _find_freeing_level(ctx: GateContext, subject: Subject, own_level: int) -> int:
+    """Return the lowest higher level that allows a job which an agent's own level does not; 0 if there is none.
+
+    The levels of the job's other agents are left out, because those agents can be promoted too.
+    """
+    policy, subject = ctx.control.policy, msgspec.structs.replace(subject, level=own_level, earlier_levels=())
     is_enforced = RANKS[policy.judge(subject).decision] >= RANKS["REQUIRE_APPROVAL"]
 
     def is_allowed(level: int) -> bool:
@@ -158,6 +168,25 @@ def record_objection(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count that a person has denied or corrected a job. The caller writes the job's entry."""
     if job.review.scored.freed_by_level:
         record_event(ctx, "objected", job.review.scored, job.review.domain, job_id)
+    tell_starters(ctx, job, "objected")
+
+
+def tell_starters(ctx: GateContext, job: JobEntry, outcome: FreedOutcome) -> None:
+    """Let a workflow's open job count, once, for the earlier agents whose promotion would free it."""
+    levels, job.review.freed_for = job.review.freed_for, {}
+    for agent_id, level in levels.items():
+        intent = decode_intent(ctx, job)
+        freed = FreedJob(topic=intent.topic, level=level, outcome=outcome)
+        send_relay(ctx, Relay(job_id=intent.job_id, agent_id=ctx.key, origin="gate", to_key=agent_id, freed=freed))
+
+
+def count_freed_job(ctx: GateContext, freed: FreedJob) -> None:
+    """Count a job of a run that the current agent has started. It counts only among the freed jobs."""
+    scored = ScoredJob(freed_by_level=freed.level, has_counted_topic=False)
+    domain = ctx.control.policy.get_domain(freed.topic)
+    if freed.outcome == "approved":
+        record_event(ctx, "found_correct", scored, domain, None)
+    record_event(ctx, "succeeded" if freed.outcome == "approved" else freed.outcome, scored, domain, None)
 
 
 def record_event(

@@ -214,7 +214,7 @@ def _build_request(
         ctx.control.settings.request_timeout_sec,
         request_id=held.request_id,
         kind="output",
-        queue=queue,
+        queue=attempt.queue if attempt.queue in policy.desk.queues else queue,
         tier=tier,
         job_id=event.job_id,
         agent_id=event.agent_id,

@@ -87,6 +87,7 @@ class Attempt(msgspec.Struct, kw_only=True):
     correlation_id: str | None = None
     on_behalf_of: str | None = None
     user_source: UserSource = "agent"
+    queue: str | None = None
     ancestors: list[Ancestor] = []
     start_by_ms: int
     granted_at_ms: int = 0

@@ -172,6 +172,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         run_id=event.run_id,
         correlation_id=event.correlation_id,
         **copy_user(event),
+        queue=event.queue,
         ancestors=event.ancestors,
         start_by_ms=event.start_by_ms,
         granted_at_ms=event.at_ms,

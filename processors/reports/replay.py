@@ -364,7 +364,7 @@ class LogReplay:
         job.decision, job.has_other_policy = event, event.policy_digest != policy.snapshot_digest
         content, reading, effects = _read_again(gate, intent, event)
         # No policy changes what a reviewer has denied, so the log says whether such a denial ends this job.
-        was_denied_before = event.rules in ([identical_calls.DENIED_BEFORE], [identical_calls.DENIED_FOR_ANCESTOR])
+        was_denied_before = event.rules in ([identical_calls.DENIED_BEFORE], [identical_calls.ASK_AFTER_DENIAL])
         job.entry.chain = self._rebuild_chain(policy, event)
         job.entry.call_hash = reading.call_hash
         if identical_calls.is_denied_at_once(gate, intent, job.entry):

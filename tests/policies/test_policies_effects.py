@@ -92,6 +92,7 @@ READ_LATER = [
     ("policies/trust/autonomy.py", "PromotionCriteria", "evidence min_successful_actions requires_human_sign_off"),
     ("policies/workflows/library.py", "WorkflowDocument", "agents"),
     ("policies/workflows/compile.py", "BranchEntry", "next when"),
+    ("policies/workflows/compile.py", "WorkflowStep", "allow_direct allow_same_person route"),
     ("policies/workflows/compile.py", "RetryEntry", "attempts backoff_sec factor"),
     ("policies/workflows/compile.py", "WorkflowDocument", "name on_timeout steps timeout_sec"),
     (

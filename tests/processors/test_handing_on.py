@@ -30,7 +30,7 @@ from tests.support.worlds.chain_world import (
     levels,
 )
 from tests.support.worlds.erasure_world import make_erasure_world
-from tests.support.worlds.finance_world import ask, staff
+from tests.support.worlds.finance_world import OFFICE, ask, staff
 
 
 @pytest.mark.parametrize("way", WAYS)
@@ -252,3 +252,37 @@ def test_the_nested_records_of_a_chain_fit_into_the_auditors_tables() -> None:
         values |= {column.name: column.read(body) for column in get_tables()[type(event).__name__].columns}
     assert json.loads(values["answer_denials.call"][0])["outcome"] == "denied"
     assert json.loads(values["unlocks.thresholds"][0])[0]["groups"] == ["board"]
+
+
+def test_the_jobs_of_a_run_count_for_the_promotion_that_would_free_them() -> None:
+    """They wait only because of the planner's level. An agent that merely names a parent cannot spoil its record."""
+    world = ChainWorld()
+    world.set_level("planner", 0)
+    world.decide(world.hand_on("run", 10), "deny")
+    world.decide(world.hand_on("parent", 20), "deny")
+    world.approve(job_id := world.hand_on("run", 30), "carl")
+    world.start(grant := world.grants(job_id)[0])
+    world.finish(grant)
+    scores = [one.score for one in world.events("job.decisions", ev.ScoreChanged) if one.agent_id == "planner"]
+    (counts,) = scores[-1].changed_slices
+    assert (counts.freed_errors, counts.freed_successes, counts.successes) == (1, 1, 0)
+    world.check_evidence()
+
+
+def test_the_denial_of_a_run_stands_in_the_conversation_of_its_parent() -> None:
+    """The run names no conversation of its own."""
+    world = ChainWorld(limits=[ask("all")])
+    world.decide(world.hand_on("run", parents=[world.plan(correlation_id="chat")]), "deny")
+    assert world.decision(world.pay(50, agent="planner", correlation_id="chat")).decision == "DENY"
+
+
+def test_a_window_that_closes_during_a_pause_demotes_nobody() -> None:
+    """The payment was allowed when the agent asked."""
+    world = ChainWorld(bundle={"between": {"office": OFFICE}}, hours=[{"match": {"office": False}, "decision": "deny"}])
+    world.command("pause", "everything")
+    job_id = world.pay(50, agent="planner")
+    world.wait(8)
+    world.command("resume", "everything")
+    world.advance_ms(3_000)
+    assert world.decision(job_id).decision == "DENY"
+    assert "demoted" not in [one.change for one in world.events("agent.autonomy", ev.LevelChanged)]

@@ -13,7 +13,7 @@ from sluicegate.policies.snapshot import compile as compiling
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.processors.desk import changes, verdict_checks
 from sluicegate.processors.notify.notifications import NotificationBuilder
-from sluicegate.schemas.events import Closed, Journal, RequestEscalated, RequestOpened
+from sluicegate.schemas.events import AuditDrawn, Closed, Journal, RequestEscalated, RequestOpened
 from sluicegate.testing import Gate
 from tests.support.worlds.finance_world import (
     ALLOW,
@@ -268,3 +268,86 @@ def test_the_next_queue_is_told_of_a_new_request() -> None:
     builder = NotificationBuilder()
     built = [builder.build(event, event.cause) for event in world.events("approval.events", Journal)]
     assert [(one.subject, one.queue) for one in built if one] == [("opened", "clerks"), ("opened", "treasury")]
+
+
+@pytest.mark.parametrize("where", ["rules", "routes"])
+def test_a_high_confidence_hides_no_approver(where: str) -> None:
+    """The entry for sure agents comes before that of the treasury."""
+    entries: list[tuple[Json, str]] = [({"confidence_above": 0.7}, "clerks"), ({"amount_usd_above": 9_000}, "treasury")]
+    rules = [ask(queue, match, route=queue) for match, queue in entries]
+    world = FinanceWorld(limits=rules) if where == "rules" else FinanceWorld(contract=contract(*entries))
+    assert world.approve(world.pay(60_000), "carl", "tess") == [0, 1]
+    assert world.approve(world.pay(60), "carl") == [1]
+    world.check_evidence()
+
+
+def test_a_further_layer_does_not_replace_the_routes_of_the_default() -> None:
+    """Without the layer `new`, the default sends this payment to the treasury."""
+    world = FinanceWorld(
+        small=[ALLOW | {"match": {"amount_usd_below": 100}}],
+        new=[ask("new", {"first_time_action": True}, route="clerks")],
+        contract=contract(({"amount_usd_above": 9_000}, "treasury")),
+    )
+    assert world.approve(world.pay(60_000), "carl", "tess") == [0, 1]
+    world.check_evidence()
+
+
+def test_a_further_layer_does_not_shorten_the_time_to_object() -> None:
+    """The first rule has the default deadline of an hour."""
+    world = FinanceWorld(a=[ask("a", on_timeout="approve")], b=[ask("b", on_timeout="approve", timeout_sec=60)])
+    job_id = world.pay(500)
+    world.wait(0.5)
+    assert not world.grants(job_id)
+    world.wait(0.6)
+    assert world.grants(job_id)
+
+
+@pytest.mark.parametrize("people", [("carl", "tess"), ("tess", "carl")])
+def test_an_earlier_approval_counts_for_a_queue_that_is_away(people: tuple[str, str]) -> None:
+    """An unknown amount needs all three queues. Tess stands in for the managers, but cannot approve twice."""
+    leave = {"away": [{"from": "2027-01-01T00:00Z", "until": "2027-02-01T00:00Z"}]}
+    reviewers = staff({"clerks": ["carl"], "managers": ["mona"], "treasury": ["tess"]}, mona=leave)
+    reviewers["queues"]["managers"]["escalates_to"] = "treasury"
+    limits = {"treasury": 9_000, "managers": 900, "clerks": 90}
+    rules = [ask(queue, {"amount_usd_above": limit}, route=queue) for queue, limit in limits.items()]
+    world = FinanceWorld(limits=[*rules, ALLOW], reviewers=reviewers)
+    assert world.approve(world.pay(5, "CHF"), *people) == [0, 1]
+    world.check_evidence()
+
+
+def test_a_clerk_does_not_give_the_treasurys_second_review() -> None:
+    """Without the clerks' layer, the payment would need both Tess and Tom."""
+    controls = {"auto_rebalance": False, "cooldown_after_approvals": 60, "sampled_second_review_rate": 1.0}
+    layers = {queue: [ask(queue, route=queue)] for queue in ("clerks", "treasury")}
+    world = FinanceWorld(THURSDAY, contract=contract() | {"fatigue_controls": controls}, **layers)
+    assert world.approve(world.pay(60_000), "tess", "carl", "cleo", "tom") == [0, 0, 0, 1]
+    world.check_evidence()
+
+
+@pytest.mark.parametrize(("first", "second"), [(None, None), ("chat", None), (None, "chat")])
+def test_a_denial_stands_if_a_conversation_is_missing(first: str | None, second: str | None) -> None:
+    """The agent repeats its denied payment with a confidence at which the rules allow it."""
+    world = FinanceWorld(limits=[ask("unsure", {"confidence_below": 0.7}), ALLOW])
+    world.decide(world.pay(50, confidence=0.1, correlation_id=first), "deny")
+    job_id = world.pay(50, correlation_id=second)
+    assert not world.grants(job_id)
+    assert world.approve(job_id, "cleo") == [1]
+    world.check_evidence()
+
+
+def test_a_claimed_tag_makes_no_audit_less_likely() -> None:
+    """The action's own tag has no weight, and the claimed tag has a small one."""
+    sampling = {"rate": 0.5, "strategy": "stratified", "weights": {"risk_tags": {"read": 0.01}}}
+    with Gate(to_files({"rules": [ALLOW], "audit": {"audit": {"sampling": sampling}}}), agents=["bot"]) as gate:
+        gate.handles(PAY)(lambda _: "paid")
+        gate.submit(PAY, {}, risk_tags=["read"])
+        assert [draw.probability for draw in gate.events(AuditDrawn)] == ["0.5"]
+
+
+def test_a_held_output_stays_with_the_people_of_its_job() -> None:
+    """In the queue `default`, every reviewer would get the job's key."""
+    world = FinanceWorld(limits=[ask("all", route="treasury")])
+    world.approve(job_id := world.pay(50), "tess")
+    world.start(grant := world.grants(job_id)[0])
+    world.finish(grant, b'{"key": "AKIAQ7R2M4XK9TWB3ZND"}')
+    assert (world.request(job_id).kind, world.request(job_id).queue) == ("output", "treasury")

@@ -19,6 +19,8 @@ EXAMPLES_MIN: Final = {
     "patterns/sampled-audit.md": 2,
     "patterns/output-review.md": 2,
     "guides/policies.md": 7,
+    "guides/approvers.md": 1,
+    "guides/handing-on.md": 1,
     "reference/rules.md": 3,
     "reference/detectors.md": 2,
 }

@@ -15,7 +15,7 @@ from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warning
 from sluicegate.schemas import events as ev
 from sluicegate.testing import Gate
 from tests.support.worlds.chain_world import APPROVAL, FLOW, NOTE, PAYMENT, WAIT, ChainWorld, flow
-from tests.support.worlds.finance_world import ALLOW, PAY, Json, ask, contract, staff, to_files
+from tests.support.worlds.finance_world import ALLOW, PAY, TEAMS, Json, ask, contract, staff, to_files
 
 BUNDLES: Final = Path(__file__).parents[3] / "policies" / "bundles"
 ROUTES: Final = contract(({"amount_usd_above": 10_000}, "treasury"))
@@ -141,3 +141,37 @@ def test_a_step_is_not_offered_to_the_approver_of_an_earlier_step() -> None:
         fold.apply(event)
     (request,) = fold.open()
     assert [can_decide(world.policy.desk, request, person) for person in ("carl", "cleo")] == [False, True]
+
+
+@pytest.mark.parametrize(("route", "approver"), [("clerks", "tom"), ("treasury", "tess")])
+def test_a_step_and_a_rule_for_different_queues_need_different_people(route: str, approver: str) -> None:
+    """Tess is in both queues. The wait gives the payment a request of its own."""
+    reviewers = staff(TEAMS | {"clerks": ["carl", "tess"]})
+    steps = flow(APPROVAL | {"route": route}, WAIT, PAYMENT)
+    world = ChainWorld(flow=steps, limits=[ask("all", route="treasury")], reviewers=reviewers)
+    world.begin()
+    world.approve(*world.list_open(), "tess")
+    world.wait(0.1)
+    assert world.try_approvers(*world.list_open(), "tess", "tom") == [approver]
+    world.check_evidence()
+
+
+@pytest.mark.parametrize(
+    ("approval", "inner_keys", "expected"),
+    [
+        (APPROVAL, {}, "start the workflow `inner`"),
+        (BY_MANAGER, {"agents": [FLOW]}, "ask other people"),
+        (APPROVAL, {"agents": [FLOW]}, None),
+    ],
+)
+def test_policy_check_finds_the_ways_around_a_rule_for_workflows(
+    approval: Json, inner_keys: Json, expected: str | None
+) -> None:
+    """Only the subworkflow may pay unasked, but it has a trigger, and other jobs go to the default queue."""
+    documents = {
+        "flow": flow(approval, {"type": "subworkflow", "workflow": "inner"}),
+        "inner": flow(PAYMENT, name="inner") | inner_keys,
+        "rules": [ALLOW | {"match": {"topics": [PAY], "agent": {"one_of": ["workflow/inner"]}}}],
+    }
+    warnings = list_warnings(to_files(documents))
+    assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings

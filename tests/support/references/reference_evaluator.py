@@ -91,17 +91,33 @@ def combine_once(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: M
     return Answer(decision, rules, constraints, frozenset(name for _, _, absent in said for name in absent))
 
 
-def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
-    """The stricter of the answers with the agent's confidence and without its doubt, with all constraints."""
-    stated = combine_once(bundle, layers, intent)
-    if match_rule({"confidence_below": intent["sure"]}, intent)[0] != HOLDS or not intent["sure"]:
-        return stated
-    sure = combine_once(bundle, layers, {**intent, "facts": {**intent["facts"], "confidence": intent["sure"]}})
-    stricter = max(stated, sure, key=lambda answer: STRICTNESS.index(answer.decision))
+def join(bundle: Mapping[str, Any], stated: Answer, other: Answer) -> Answer:
+    """The stricter of two answers, with the constraints of both."""
+    stricter = max(stated, other, key=lambda answer: STRICTNESS.index(answer.decision))
     merges = BUILT_IN | {name: each["merge"] for name, each in bundle.get("constraint_types", {}).items()}
-    both = {} if stricter.decision == "DENY" else stated.constraints | sure.constraints
+    both = {} if stricter.decision == "DENY" else stated.constraints | other.constraints
     constraints = {name: MERGES[merges[name]]([one, stated.constraints.get(name, one)]) for name, one in both.items()}
-    return replace(stricter, constraints=constraints, missing=stated.missing | sure.missing)
+    return replace(stricter, constraints=constraints, missing=stated.missing | other.missing)
+
+
+def combine(bundle: Mapping[str, Any], layers: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
+    """The answer together with what a high confidence hides, and with the answer without the agent's doubt."""
+    answer = combine_once(bundle, layers, intent)
+    if any(match_rule({"confidence_above": limit}, intent)[0] == HOLDS for limit in intent["assured"]):
+        facts = {name: value for name, value in intent["facts"].items() if name != "confidence"}
+        hidden = combine_once(bundle, layers, {**intent, "facts": facts})
+        with_facts = {
+            (layer, rule.get("id") or f"{level}/{index}")
+            for layer, (level, rules) in layers.items()
+            for index, rule in enumerate(rules)
+            if not all(key.startswith(("topics", "risk_tags")) for key in rule["match"])
+        }
+        if hidden.decision in STRICTNESS[2:] and hidden.rules & with_facts:
+            answer = join(bundle, answer, hidden)
+    if match_rule({"confidence_below": intent["sure"]}, intent)[0] != HOLDS or not intent["sure"]:
+        return answer
+    sure = {**intent, "facts": {**intent["facts"], "confidence": intent["sure"]}}
+    return join(bundle, answer, combine(bundle, layers, sure))
 
 
 def judge(documents: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
@@ -118,8 +134,10 @@ def judge(documents: Mapping[str, Any], intent: Mapping[str, Any]) -> Answer:
             if document.get("mode") == "observe":
                 watched.add("autonomy")
     lists = [one for document in by_stem.values() for one in (document, *document.get("autonomy_levels", {}).values())]
-    doubt = max([0, *(rule["match"].get("confidence_below", 0) for one in lists for rule in one.get("rules", ()))])
-    intent = {**intent, "sure": doubt and math.nextafter(doubt, 1)}
+    matches = [rule["match"] for one in lists for rule in one.get("rules", ())]
+    doubt = max([0, *(match.get("confidence_below", 0) for match in matches)])
+    assured = [match["confidence_above"] for match in matches if "confidence_above" in match]
+    intent = {**intent, "sure": doubt and math.nextafter(doubt, 1), "assured": assured}
     everything = combine(bundle, layers, intent)
     if "observe" in {bundle.get("mode"), bundle.get("classes", {}).get(intent["agent_class"], {}).get("mode")}:
         return Answer("ALLOW", frozenset({("mode", "observe")}), {}, everything.missing, everything)
