@@ -166,6 +166,7 @@ class _Route(msgspec.Struct, frozen=True):
     tests: tuple[FactTest, ...]
     agents: tuple[Glob, ...]
     queue: str
+    condition_hash: str
 
     def matches(self, requested: RequestedAction) -> bool | None:
         """Return whether the route applies; None if that depends on a missing fact."""
@@ -191,6 +192,7 @@ class RequestPolicy:
                 compile_fact_tests(entry.match.get_fact_tests()),
                 tuple(map(Glob, entry.agents or ())),
                 entry.queue,
+                _hash_content(entry, "queue"),
             )
             for entry in (() if contract is None else contract.routes)
         )
@@ -200,8 +202,7 @@ class RequestPolicy:
         """The facts that decide the queue of a request."""
         self.references = {f"category {category}": queue for category, queue in self._routing.items()}
         """The queue that each category, route and rule names."""
-        for entry in () if contract is None else contract.routes:
-            self.references[_hash_content(entry, "queue")] = entry.queue
+        self.references |= {route.condition_hash: route.queue for route in self._routes}
 
     def add_rule(self, ref: RuleRef, rule: Rule) -> None:
         """Add the request settings of a rule."""
@@ -234,6 +235,11 @@ class RequestPolicy:
             if (facts := remove_assurance(variant.facts, self._assurance_tests)) is not None:
                 queues += filter(None, self._iter_possible_queues(replace(variant, facts=facts), action.category))
         return [*dict.fromkeys(queues)]
+
+    def list_routes(self, topic: str, action: Action) -> list[tuple[str, str]]:
+        """Return the contract's entries that can choose a job topic's queue, each as a condition's hash and a queue."""
+        routes = [(route.condition_hash, route.queue) for route in self._routes if route.match.matches_topic(topic)]
+        return [*routes, ("", self._routing.get(action.category or "", self._default_queue))]
 
     def may_be_routed(self, requested: RequestedAction) -> bool:
         """Return whether one of the contract's `routes` can apply to an action."""

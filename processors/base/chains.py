@@ -20,7 +20,7 @@ import msgspec
 from sluicegate.policies.snapshot.compile import WORKFLOWS_OWNER, CompiledPolicy
 from sluicegate.processors.base.context import DEFAULT_DESK, StepContext
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.events import Ancestor, ChainAnswer, EarlierAgent, InheritedDenial, Intent, Relay
+from sluicegate.schemas.events import Ancestor, ChainAnswer, DenialChange, EarlierAgent, InheritedDenial, Intent, Relay
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 
@@ -146,3 +146,18 @@ def send_relay(ctx: StepContext[Any], message: Relay) -> None:
     """Send a message to another key, by way of the desk."""
     relay_id = derive_id("relay", ctx.processor.name, ctx.key, ctx.state.seq, len(ctx.outputs))
     ctx.send(REQUESTS, DEFAULT_DESK, message, relay_id)
+
+
+def relay_denial(
+    ctx: StepContext[Any], agent_id: str, job_id: str, ancestors: Iterable[Ancestor], change: DenialChange
+) -> None:
+    """Tell the agent that has started a run what people have decided about a job or a step of ``agent_id``.
+
+    If the run names that agent's own jobs as parents, the change also applies to their conversations.
+    """
+    for starter in ancestors:
+        if starter.agent_id == change.starter.agent_id:
+            denial = msgspec.structs.replace(change, starter=starter)
+            send_relay(
+                ctx, Relay(job_id=job_id, agent_id=agent_id, origin="gate", to_key=starter.agent_id, denial=denial)
+            )

@@ -25,10 +25,10 @@ from typing import Final
 
 import msgspec
 
-from sluicegate.processors.base.chains import get_starter, send_relay
+from sluicegate.processors.base.chains import get_starter, relay_denial
 from sluicegate.processors.gate.state import GateContext, JobEntry, load_job
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.events import Ancestor, DenialChange, IdenticalCall, InheritedDenial, Intent, Relay, RuleRef
+from sluicegate.schemas.events import Ancestor, DenialChange, IdenticalCall, InheritedDenial, Intent, RuleRef
 from sluicegate.schemas.ids import is_in_conversation
 
 DENIED_BEFORE: Final = RuleRef(
@@ -196,19 +196,14 @@ def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
 def _tell_starter(
     ctx: GateContext, intent: Intent, job: JobEntry, denied: IdenticalCall | None, lifted: list[str]
 ) -> None:
-    if (first := get_starter(intent)) is None:
-        return
-    # If the run names the starter's own jobs as parents, it also belongs to their conversations.
-    for starter in (ancestor for ancestor in intent.ancestors if ancestor.agent_id == first.agent_id):
+    if (starter := get_starter(intent)) is not None:
         change = DenialChange(starter=starter, call_hash=job.call_hash, denied=denied, lifted=lifted)
-        send_relay(
-            ctx, Relay(job_id=intent.job_id, agent_id=ctx.key, origin="gate", to_key=starter.agent_id, denial=change)
-        )
+        relay_denial(ctx, ctx.key, intent.job_id, intent.ancestors, change)
 
 
 def apply_change(ctx: GateContext, change: DenialChange) -> None:
     """Let what people have decided about a workflow's job count for the current agent, which has started the run."""
-    if change.denied is not None:
+    if change.denied is not None and change.call_hash:  # a run's own request is no call
         _store_denial(ctx, change.starter, change.starter.correlation_id or "", change.call_hash, change.denied)
     _end_denials(ctx, change.starter, change.call_hash, change.lifted)
 

@@ -25,15 +25,18 @@ from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
 from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
-from sluicegate.processors.base.chains import Chain
+from sluicegate.processors.base.chains import Chain, relay_denial
 from sluicegate.processors.base.context import ERASED_REASON
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
+from sluicegate.processors.workflows.routes import find_outdated_approval, remember_routes
 from sluicegate.processors.workflows.state import CLEANUP_TIMER, LoadedRun, StepResult, result_name
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     Ancestor,
     Ask,
+    DenialChange,
+    IdenticalCall,
     Intent,
     RunEnded,
     Sealed,
@@ -169,6 +172,8 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
+    if approval is None and (outdated := find_outdated_approval(loaded, act.step)) is not None:
+        intent.ask = build_ask(loaded.definition, outdated)
     if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
         intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")
@@ -233,6 +238,7 @@ def _build_ask(loaded: LoadedRun, step: Step | None, carrier_id: str, attempts: 
     if not step.topic:
         ask = build_ask(loaded.definition, step, attempts)
     ask.unlocks = loaded.ctx.control.read_sealed(list_unlocked, loaded, step, ask, carrier_id)
+    remember_routes(loaded, step, (action.step for action in ask.unlocks))
     return ask
 
 
@@ -339,6 +345,14 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
         thresholds=terms.thresholds,
     )
     send_request(ctx, request)
+
+
+def report_denial(loaded: LoadedRun, step: str, request_id: str, by: str | None) -> None:
+    """Let the denial of a run's own request end the conversation permits of the agent that has started the run."""
+    ancestors = _get_chain(loaded, None).ancestors
+    denied = IdenticalCall(request_id=request_id, job_id=request_id, at_ms=loaded.ctx.at_ms, outcome="denied", by=by)
+    change = DenialChange(starter=ancestors[0], call_hash="", denied=denied)
+    relay_denial(loaded.ctx, _get_agent_id(loaded, step), "", (one for one in ancestors if one.correlation_id), change)
 
 
 def seal_request_payload(

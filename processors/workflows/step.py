@@ -36,8 +36,9 @@ from sluicegate.processors.base.context import (
     get_decider,
 )
 from sluicegate.processors.gate.limits import check_envelope
-from sluicegate.processors.workflows.effects import apply_effects
+from sluicegate.processors.workflows.effects import apply_effects, report_denial
 from sluicegate.processors.workflows.parents import PARENTS_TIMER, PENDING_ENTRY, PendingTrigger, ask_about_parents
+from sluicegate.processors.workflows.routes import routes_name
 from sluicegate.processors.workflows.state import (
     CLEANUP_TIMER,
     RUN_ENTRY,
@@ -451,6 +452,8 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
         reason = get_decider(event) or ""
     if event.is_erased:  # as for a request whose payload is erased before it is opened
         outcome, reason = "failed", ERASED_REASON
+    if outcome == "denied":
+        report_denial(loaded, step_attempt[0], event.request_id, get_decider(event))
     if not machine.resolved(*step_attempt, outcome, reason, event.choice):
         ctx.note("resolution", "no longer needed")
     apply_effects(loaded, machine)
@@ -486,6 +489,7 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
         return
     for name in loaded.definition.steps:
         ctx.delete(result_name(name))
+        ctx.delete(routes_name(name))
     ctx.delete(START_ENTRY)
     ctx.delete(RUN_ENTRY)
     ctx.note("forgotten", "the idempotency window of the run is over")

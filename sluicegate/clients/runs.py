@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 import time
 import uuid
+from collections import OrderedDict
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING, Any, Final
@@ -57,6 +58,8 @@ if TYPE_CHECKING:
 RESULT_SEC: Final = 55.0
 """How long `result` waits by default: less than the 60 s after which many callers give up."""
 COMMAND_TIMEOUT_SEC: Final = 20.0
+USERS_KEPT_MAX: Final = 100_000
+"""For how many of its latest runs a client remembers the user."""
 RunEvent = RunStarted | StepChanged | RunChanged | RunEnded | Refused | Noted
 
 
@@ -113,6 +116,7 @@ class Runs(SigningClient):
         """The agent's id in the policy."""
         super().__init__(settings, f"agent.{agent_id}", signer or load_agent_signer(settings, agent_id))
         self._keys: Keyring = create_keyring(settings, self._signer, may_create=True, retry_sec=KEY_RETRY_SEC_MAX)
+        self._users_by_run: OrderedDict[str, str | None] = OrderedDict()
 
     def begin(
         self,
@@ -138,10 +142,15 @@ class Runs(SigningClient):
             The id of the run.
 
         Raises:
+            BadInput: This client has begun a run with this id for another user.
             BadPayload: The payload is not strict JSON.
             NotPermitted: Kafka does not let this login write.
             Unavailable: Kafka does not answer.
         """
+        if run_id and self._users_by_run.setdefault(run_id, on_behalf_of) != on_behalf_of:
+            raise BadInput(f"run id `{run_id}` was already used for another user; use a new id")
+        if len(self._users_by_run) > USERS_KEPT_MAX:
+            self._users_by_run.popitem(last=False)
         run_id = run_id or f"run-{uuid.uuid4().hex}"
         now_ms = wall_clock.now_ms()
         tenant = self._settings.tenant
@@ -186,7 +195,8 @@ class Runs(SigningClient):
             timeout_sec: How many seconds to wait. The run continues after a timeout.
 
         Returns:
-            How it ended; on timeout a result without an `outcome`.
+            How it ended; on timeout a result without an `outcome`. If this client has begun the run for one user, but
+            the id belongs to another user's run, the result is refused as `id_reused`.
 
         Raises:
             Unavailable: Kafka or the key service cannot be reached.
@@ -197,6 +207,8 @@ class Runs(SigningClient):
         """Build the result from a run's events. Other agents' refused triggers with the same id do not count."""
         has_started, result = False, RunResult(run_id, None)
         for event in events:
+            if isinstance(event, RunStarted) and self._is_for_other_user(event):
+                return RunResult(run_id, None, f"run id `{run_id}` was already used; use a new id", refused="id_reused")
             if isinstance(event, RunEnded):
                 result = RunResult(run_id, event.outcome, event.reason, self._decrypt_output(event))
             elif isinstance(event, (RunStarted, RunChanged)):
@@ -211,6 +223,9 @@ class Runs(SigningClient):
                 if event.principal == f"agent/{self.agent_id}":
                     return result
         return result
+
+    def _is_for_other_user(self, started: RunStarted) -> bool:
+        return self._users_by_run.get(started.run_id, started.on_behalf_of) != started.on_behalf_of
 
     def _decrypt_output(self, event: RunEnded) -> Any:
         if event.output is None:

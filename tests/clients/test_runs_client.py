@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
+
 import pytest
 import typer
 
@@ -21,10 +23,11 @@ def list_run_events(flow: WorkflowWorld, run_id: str) -> list[RunEvent]:
     return [event for event in events if isinstance(event, RunEvent)]
 
 
-def outcome(flow: WorkflowWorld, run_id: str) -> RunResult:
-    """The result of a run, as the agent `deployer` sees it."""
+def outcome(flow: WorkflowWorld, run_id: str, user: str | None = None) -> RunResult:
+    """The result of a run, as the agent `deployer` sees it after it has begun the run for this user."""
     runs = Runs.__new__(Runs)
     runs.agent_id, runs._keys = "deployer", flow.keys
+    runs._users_by_run = OrderedDict({run_id: user})
     return runs._build_result(run_id, list_run_events(flow, run_id))
 
 
@@ -39,6 +42,8 @@ def test_a_retried_run_reports_its_latest_outcome() -> None:
     flow.work("r1", "analyze", {"amount": 45, "prior_refunds": 0}, attempt=2)
     flow.work("r1", "process", {"ok": True})
     assert (outcome(flow, "r1").outcome, outcome(flow, "r1").value) == ("completed", {"ok": True})
+    for_other_user = outcome(flow, "r1", "bob")
+    assert (for_other_user.refused, for_other_user.value) == ("id_reused", None)
 
 
 def test_a_refused_trigger_of_another_agent_does_not_hide_a_run() -> None:

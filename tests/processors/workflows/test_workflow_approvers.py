@@ -175,3 +175,33 @@ def test_policy_check_finds_the_ways_around_a_rule_for_workflows(
     }
     warnings = list_warnings(to_files(documents))
     assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings
+
+
+@pytest.mark.parametrize("is_only_renamed", [False, True])
+def test_an_unlocked_action_asks_again_after_its_routes_have_changed(is_only_renamed: bool) -> None:
+    """The treasury's limit is lowered while the clerks have the request."""
+    world = ChainWorld(flow=flow(APPROVAL, WAIT, PAYMENT), contract=ROUTES)
+    job_id = f"{world.begin(9_000)}/s2/1"
+    if is_only_renamed:
+        world.rename("clerks", "office")
+    else:
+        world.change(contract=contract(({"amount_usd_above": 5_000}, "treasury")))
+    world.approve(*world.list_open(), "carl")
+    world.wait(0.1)
+    assert is_only_renamed or world.approve(job_id, "cleo", "tess") == [0, 1]
+    assert world.grants(job_id)
+    world.check_evidence()
+
+
+def test_a_denied_step_ends_the_permits_of_its_conversation() -> None:
+    """Otherwise the agent would make the denied payment itself."""
+    limits = {"uses_max": 9, "lasts_sec": 600, "budget_usd": 5_000}
+    world = ChainWorld(flow=flow(APPROVAL, WAIT, PAYMENT), limits=[ask("all", permit=limits)])
+    in_chat: Json = {"agent": "planner", "correlation_id": "chat"}
+    first = world.pay(10, **in_chat)
+    world.decide(first, "approve", permit=world.request(first).permit)
+    assert world.grants(world.pay(20, **in_chat))
+    world.begin(700, **in_chat)
+    world.decide(world.list_open()[0], "deny")
+    assert not world.grants(world.pay(700, **in_chat))
+    world.check_evidence()
