@@ -97,7 +97,7 @@ class Finding(TrustEvent, kw_only=True):
     by: Annotated[str, "key id of the auditor"]
     stratum: Stratum
     probability: Probability
-    revision: Revision = 0
+    revision_number: Revision = 0
     replaces: Annotated[FindingKind | None, "for a correction: the finding before"] = None
 
 
@@ -107,7 +107,7 @@ class Correction(Event, kw_only=True):
     correction_id: Annotated[str, "id of the correction"]
     request_id: RequestId
     desk: DeskName
-    revision: Annotated[int, "the revision that the new finding gets, so that a repeated record changes nothing"]
+    revision_number: Annotated[int, "the revision that the new finding gets, so that a repeated record changes nothing"]
     finding: FindingKind
     error_class: ErrorClass | None = None
     severity: Severity | None = None
@@ -122,7 +122,7 @@ class CorrectionAccepted(Journal, kw_only=True):
     job_id: JobId
     agent_id: AgentId
     by: Annotated[str, "the reviewer, from the verified signature"]
-    revision: Revision
+    revision_number: Revision
     finding: FindingKind
     reason: Annotated[str, "the reviewer's words"]
     needs_second_person: Annotated[bool, "whether the earlier finding still stands"]
@@ -135,7 +135,7 @@ class CorrectionForwarded(Event, kw_only=True):
     job_id: JobId
     agent_id: AgentId
     by: Annotated[str, "the reviewer who sent it last"]
-    revision: Revision
+    revision_number: Revision
     finding: FindingKind
     error_class: ErrorClass | None = None
     severity: Severity | None = None

@@ -84,8 +84,10 @@ def join_judgements(
     stricter = max(claimed, unclaimed, key=lambda judgement: RANKS[judgement.decision])
     deciding = [*stricter.rules]
     if claimed.decision == unclaimed.decision == "REQUIRE_APPROVAL":
-        terms = {rules[ref.key].terms for ref in deciding if ref.key in rules}
-        deciding += [ref for ref in unclaimed.rules if ref.key in rules and rules[ref.key].terms not in terms]
+        # The rule for an undefined level is in no document, and has no settings.
+        terms = {ref.key: rules[ref.key].terms if ref.key in rules else "" for ref in (*deciding, *unclaimed.rules)}
+        counted = {terms[ref.key] for ref in deciding}
+        deciding += [ref for ref in unclaimed.rules if terms[ref.key] not in counted]
     return replace(
         stricter,
         rules=tuple(deciding),

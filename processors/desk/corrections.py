@@ -50,7 +50,7 @@ def on_correction(ctx: DeskContext, event: Correction) -> None:
 
 
 def _check_content(event: Correction, standing: StandingFinding) -> Fault | None:
-    if event.revision != standing.revision + 1:
+    if event.revision_number != standing.revision_number + 1:
         return "bad_finding", "somebody has corrected this finding since; open the sample again"
     if event.finding == standing.kind:
         return "bad_finding", f"the finding is already `{standing.kind}`; choose another one"
@@ -77,7 +77,7 @@ def _count(
             return "not_eligible", "you are flagged, so other people must correct a finding in the agent's favour"
         if person in proposers or voter.member in proposers:
             return "already_voted", "you have already sent this correction; another person must send it, too"
-        if standing.revision >= REVISIONS_MAX:
+        if standing.revision_number >= REVISIONS_MAX:
             return "bad_finding", f"this finding was corrected {REVISIONS_MAX} times, so it can only become worse"
         needs_second_person = not proposers or not _still_counts(ctx, proposers[0])
     ctx.journal(
@@ -87,7 +87,7 @@ def _count(
         job_id=entry.job_id,
         agent_id=entry.agent_id,
         by=person,
-        revision=event.revision,
+        revision_number=event.revision_number,
         finding=event.finding,
         reason=event.reason,
         needs_second_person=needs_second_person,
@@ -95,19 +95,21 @@ def _count(
     if needs_second_person:
         standing.proposed_by[event.finding] = [person, voter.member]
     else:
-        entry.finding = StandingFinding(event.finding, event.revision)
+        entry.finding = StandingFinding(event.finding, event.revision_number)
         forwarded = CorrectionForwarded(
             request_id=event.request_id,
             job_id=entry.job_id,
             agent_id=entry.agent_id,
             by=person,
-            revision=event.revision,
+            revision_number=event.revision_number,
             finding=event.finding,
             error_class=event.error_class,
             severity=event.severity,
             reason=event.reason,
         )
-        ctx.send(RESOLUTIONS, request.reply_key, forwarded, derive_id("correction", event.request_id, event.revision))
+        ctx.send(
+            RESOLUTIONS, request.reply_key, forwarded, derive_id("correction", event.request_id, event.revision_number)
+        )
     ctx.put(entry_name(event.request_id), entry)
     return None
 

@@ -46,10 +46,10 @@ class Vote(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class StandingFinding(msgspec.Struct, omit_defaults=True):
-    """The finding of a resolved audit, after ``revision`` corrections."""
+    """The finding of a resolved audit, after ``revision_number`` corrections."""
 
     kind: FindingKind
-    revision: int = 0
+    revision_number: int = 0
     proposed_by: dict[str, list[str]] = {}
     """For each better finding that waits for a second person: who has sent it, and whom that counts for."""
 

@@ -235,12 +235,12 @@ def on_finding(ctx: GateContext, event: Resolution) -> None:
 def on_correction(ctx: GateContext, event: CorrectionForwarded) -> None:
     """Replace a finding, also in the agent's trust. A level or a permit that the finding has ended stays ended."""
     kept = ctx.get(_finding_name(event.request_id), _KeptFinding)
-    if kept is None or event.revision <= kept.finding.revision:
+    if kept is None or event.revision_number <= kept.finding.revision_number:
         ctx.note("finding", "nothing to correct", event.job_id, ctx.key)
         return
     sample = kept.sample
     finding = _build_finding(ctx, sample, event, event.finding, f"person/{event.by}", event.reason)
-    finding.revision, finding.replaces = event.revision, kept.finding.finding
+    finding.revision_number, finding.replaces = event.revision_number, kept.finding.finding
     # Between `wrong` and `harmful`, the job remains the same error, which must not count at a second level.
     remains_error = "correct" not in (finding.finding, finding.replaces)
     restored = sample.scored if remains_error else msgspec.structs.replace(kept.scored_before)
@@ -298,7 +298,7 @@ def _record_finding(
     if finding.finding != "correct":
         end_permits(ctx, sample.permit_ids, "found_wrong", by=finding.by, job_id=sample.job_id)
         distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, finding.by)
-    ctx.put_expiring(_finding_name(finding.request_id), kept, queue="findings", new=not finding.revision)
+    ctx.put_expiring(_finding_name(finding.request_id), kept, queue="findings", new=not finding.revision_number)
     job = load_job(ctx, sample.job_id)
     if job is not None and job.review.audit_id == finding.request_id:
         job.review.scored = sample.scored

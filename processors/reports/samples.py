@@ -138,7 +138,7 @@ class _AuditCollector:
             if event.kind == "audit" and event.caught is not None:
                 self.probes.append(event)
         elif isinstance(event, Finding):
-            if event.revision >= self.findings.get(event.request_id, event).revision:
+            if event.revision_number >= self.findings.get(event.request_id, event).revision_number:
                 self.findings[event.request_id] = event
         elif isinstance(event, RequestEscalated):
             self.overdue[event.request_id] = max(event.number, self.overdue.get(event.request_id, 0))

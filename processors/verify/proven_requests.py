@@ -41,8 +41,8 @@ def iter_request_faults(records: ProvenRecords) -> Iterator[str]:
     findings = records.list_own(ev.Finding)
     for finding in findings:
         revisions = [other for other in findings if other.request_id == finding.request_id]
-        is_unique = sum(other.revision == finding.revision for other in revisions) == 1
-        if is_unique and finding.revision:
+        is_unique = sum(other.revision_number == finding.revision_number for other in revisions) == 1
+        if is_unique and finding.revision_number:
             if not _is_corrected(records, finding, revisions):
                 yield f"the correction to `{finding.finding}` is not signed by the people whom it needs"
         elif not is_unique or finding.replaces or not _is_signed(records, finding):
@@ -205,7 +205,7 @@ def _is_signed(records: ProvenRecords, finding: ev.Finding) -> bool:
 def _is_corrected(records: ProvenRecords, finding: ev.Finding, revisions: list[ev.Finding]) -> bool:
     """Return whether a correction is signed by its author, and by a second person if it favours the agent."""
     request = records.find_request(finding.request_id)
-    earlier = next((other for other in revisions if other.revision == finding.revision - 1), None)
+    earlier = next((other for other in revisions if other.revision_number == finding.revision_number - 1), None)
     if request is None or earlier is None or finding.replaces != earlier.finding:
         return False
     signed: dict[str, ev.Correction] = {}
@@ -214,7 +214,7 @@ def _is_corrected(records: ProvenRecords, finding: ev.Finding, revisions: list[e
         if record is None or not isinstance(sent, ev.Correction) or is_barred(request, accepted.by):
             continue
         key_id = f"person/{accepted.by}"
-        if _agree(sent, finding, "request_id", "revision", "finding") and records.is_signed_by(record, key_id):
+        if _agree(sent, finding, "request_id", "revision_number", "finding") and records.is_signed_by(record, key_id):
             signed[key_id] = sent
     own = signed.get(finding.by)
     if own is None or own.reason != finding.note or not _agree(own, finding, "error_class", "severity"):

@@ -370,7 +370,7 @@ class Reviewer(DeskActions):
             correction_id=derive_id("correction", request_id, self.person_id, at_ms, finding),
             request_id=request_id,
             desk=self.desk,
-            revision=self.show(request_id, texts=False).revision + 1,
+            revision_number=self.show(request_id, texts=False).revision_number + 1,
             finding=finding,
             error_class=error_class,
             severity=severity,

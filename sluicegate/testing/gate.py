@@ -388,7 +388,7 @@ class Gate:
             correction_id=verdict.verdict_id,
             request_id=verdict.request_id,
             desk=verdict.desk,
-            revision=earlier,
+            revision_number=earlier,
             finding=finding,
             error_class=verdict.error_class,
             severity=verdict.severity,

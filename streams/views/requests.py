@@ -84,6 +84,7 @@ class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
 
     ``what`` is `opened`, `approve`, `deny`, `view`, `second_review`, `alarm`, `answered`, `resolved`, or an action of
     `Handling` such as `claim`. For `corrected` and `proposed_correction`, ``to`` is the new finding of an audit.
+    `forward` means that the next queue must approve, or that a queue was renamed.
     """
 
     at_ms: int
@@ -375,7 +376,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self.expires_at_ms, self.escalates_at_ms = event.expires_at_ms, event.escalates_at_ms
         self.escalations = event.number
         by = None if event.by is None else to_person_id(event.by)
-        self._add_history(event.at_ms, "escalate", by, event.note, queue=event.queue, until_ms=event.expires_at_ms)
+        action = "forward" if event.is_routine else "escalate"
+        self._add_history(event.at_ms, action, by, event.note, queue=event.queue, until_ms=event.expires_at_ms)
 
     def _apply_handled(self, event: Handled, by: str) -> None:
         until_ms = event.until_ms or 0

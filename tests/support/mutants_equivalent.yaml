@@ -1,13 +1,6 @@
 # Mutants that no test can tell from the code, and why. An entry is found by file, function, the text that is turned
 # and the turn; when that code changes the entry is refused until someone has looked again.
 equivalent:
-  - file: rules/evaluate.py
-    function: _evaluate_layer
-    text: rule.rank >= _APPROVE and rule.rank == floor
-    change: and to or
-    reason: >-
-      What gets here is an open allow, which carries no constraints, or an open approval under a sure denial, whose
-      constraints a denial drops.
   - file: snapshot/compile.py
     function: CompiledPolicy._iter_layers
     text: level_layer.name < layer.name

@@ -50,6 +50,7 @@ _HISTORY_TEXTS: Final = {
     "extend": "extended",
     "escalate": "escalated",
     "ask": "asked the agent",
+    "forward": "forwarded",
     "move": "moved",
     "recommend": "recommended",
 }

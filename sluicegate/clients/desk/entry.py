@@ -82,7 +82,10 @@ class Entry:
             self._cached_view = self._build_view(state.request, now_ms)
             if (correction := state.correction) is not None:
                 self._cached_view = msgspec.structs.replace(
-                    self._cached_view, choice=correction.finding, by=correction.by, revision=correction.revision
+                    self._cached_view,
+                    choice=correction.finding,
+                    by=correction.by,
+                    revision_number=correction.revision_number,
                 )
             self._cache_expires_at_ms = min(ends, default=FOR_EVER_MS)
         # If a reviewer edited the payload, "approved" must not appear beside the title of the original payload.

@@ -267,7 +267,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     choice: str | None = None
     by: str | None = None
     ended_at_ms: int | None = None
-    revision: int = 0
+    revision_number: int = 0
     """For an audit: how often its finding was corrected. `choice` and `by` are those of the latest correction."""
     may_be_probe: bool = False
     """Whether probes are on for requests of this kind. While it is open, do not show people its `job_id`."""

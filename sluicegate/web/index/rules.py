@@ -141,7 +141,7 @@ def _on_resolved(db: sqlite3.Connection, event: Resolved) -> None:
 
 
 def _on_finding(db: sqlite3.Connection, event: Finding) -> None:
-    sql = _CORRECTION_SQL if event.revision else _ANSWER_SQL
+    sql = _CORRECTION_SQL if event.revision_number else _ANSWER_SQL
     db.execute(sql, (event.agent_id, event.job_id, "", event.finding == "correct"))
 
 

@@ -168,9 +168,8 @@ def _describe_execution(records: AuditRecords) -> Iterator[TimelineEntry]:
             # The decision that follows has the append time of this event, and must be listed after it.
             yield TimelineEntry(at_ms - 1, heading, "bad", quote=body["detail"])
         elif event_type == "RequestEscalated":
-            yield TimelineEntry(
-                body["at_ms"], _("Escalated to {queue}", queue=body["queue"]), "wait", quote=body["note"]
-            )
+            heading = N_("Now waits in {queue}") if body["is_routine"] else N_("Escalated to {queue}")
+            yield TimelineEntry(body["at_ms"], _(heading, queue=body["queue"]), "wait", quote=body["note"])
         elif event_type == "Result" and body["output_safety_decision"] in _OUTPUT_HEADINGS:
             heading = (
                 _OBSERVED_HEADINGS.get(body["observed_decision"]) or _OUTPUT_HEADINGS[body["output_safety_decision"]]

@@ -379,6 +379,7 @@ _HISTORY_TEXTS: Final = {
     "escalate": N_("Escalated to {queue}"),
     "ask": N_("{name} asked the agent"),
     "answered": N_("{name} answered"),
+    "forward": N_("Now waits in {queue}"),
     "move": N_("Moved to {queue}, which has more capacity"),
     "recommend": N_("{name} made a recommendation"),
     "approve": N_("{name} approved"),

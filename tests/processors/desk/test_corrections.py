@@ -75,7 +75,7 @@ def test_a_correction_does_not_undo_a_failure() -> None:
     [
         ("rosa", {}, 0, "own_agent"),
         ("ken", {}, 0, "own_approval"),
-        ("mia", {"revision": 0}, 0, "bad_finding"),
+        ("mia", {"revision_number": 0}, 0, "bad_finding"),
         ("mia", {"reason": " "}, 0, "incomplete"),
         ("mia", {"severity": None}, 0, "incomplete"),
         ("mia", {}, 30, "no_finding"),

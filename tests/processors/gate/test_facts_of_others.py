@@ -58,7 +58,7 @@ def test_what_did_not_happen_may_be_tried_again() -> None:
     pay(world, "j3")
     world.decide("j3", "deny")
     finish(world, "j2", succeeded=False)
-    assert pay(world, "j4").decision == "ALLOW"
+    assert pay(world, "j4", "other").decision == "ALLOW"  # for the agent of `j3`, the denial itself still stands
 
 
 def test_an_approved_repetition_counts_as_done_too() -> None:

@@ -97,7 +97,7 @@ def correct(world: World, job_id: str, finding: Any, person: str = "ken", **over
     """Send a correction of the finding about a job."""
     request_id = world.request(job_id).request_id
     revision = sum(event.request_id == request_id for event in world.events("agent.audits", Finding))
-    fields: dict[str, Any] = {"revision": revision, "reason": "a slip"}
+    fields: dict[str, Any] = {"revision_number": revision, "reason": "a slip"}
     if finding != "correct":
         fields |= {"error_class": "wrong-customer", "severity": "high"}
     event = Correction(
