@@ -129,7 +129,8 @@ def test_the_hook_places_each_command(project: Project) -> None:
         answer = project.hook("PreToolUse", bash(command), f"in{number}", CONFINING | {"Sluicegate-Wait-Sec": "9"})
         assert answer["updatedInput"] == {"command": GUARD + command, "dangerouslyDisableSandbox": False}
         assert "permissionDecision" not in answer
-    start = f"/v1/jobs/{project.job(bash('make'))['job_id']}/start"  # only a permission names the constraints
+    job_id = project.job(bash("make"), tags=("confined",))["job_id"]
+    start = f"/v1/jobs/{job_id}/start"  # only a permission names the constraints
     assert project.site.http.post(start, json={"claim": f"{project.mark}-in0"}).json()["constraints"] == {
         "confined": True
     }

@@ -227,7 +227,7 @@ def _format_history_entry(entry: HistoryEntry) -> str:
     to = ""
     if entry.to:
         to = f" to {entry.to}"
-    elif entry.what == "escalate":
+    elif entry.what in ("escalate", "forward"):
         to = f" to queue {entry.queue}"
     note = f": {entry.note}" if entry.note else ""
     by = f"{entry.by} " if entry.by else ""

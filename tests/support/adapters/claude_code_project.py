@@ -33,7 +33,9 @@ def bash(command: str) -> Use:
     return "Bash", {"command": command}
 
 
-def derive_job_id(site: ApiTenant, event: dict[str, Any], workspace: str = "", number: int = 1) -> str:
+def derive_job_id(
+    site: ApiTenant, event: dict[str, Any], workspace: str = "", number: int = 1, tags: tuple[str, ...] = ()
+) -> str:
     """Compute the id that the hooks give to a call's job, as somebody who has the agent's key can."""
     signer, use = load_agent_signer(site.settings, "bot", first_salts=True), ToolEvent(**event)
     jobs: Any = SimpleNamespace(agent_id="bot", hash_privately=lambda text: signer.salt(f"hash of {text}").hex())
@@ -41,6 +43,7 @@ def derive_job_id(site: ApiTenant, event: dict[str, Any], workspace: str = "", n
     headers = {"sluicegate-workspace": workspace}
     ctx = RequestContext(jobs, Calls(jobs), unused, unused, catalogue, unused, "", "", 0, headers)
     call = hooks.build_call(ctx, use)
+    call = call._replace(risk_tags=[*call.risk_tags, *tags])
     call_hash = hash_call(ctx, call, choose_topic(ctx, use.tool_name), use.tool_input)
     return f"{name_series(ctx, call, call_hash)}{number:06}"
 
@@ -81,8 +84,8 @@ class Project:
         call = {"tool_name": use[0], "tool_input": use[1], "tool_use_id": f"{self.mark}-{claim}"}
         return {"session_id": self.session, "cwd": str(self.folder), **call}
 
-    def job(self, use: Use, number: int = 1) -> Any:
-        job_id = derive_job_id(self.site, self.event(use), str(self.folder), number)
+    def job(self, use: Use, number: int = 1, tags: tuple[str, ...] = ()) -> Any:
+        job_id = derive_job_id(self.site, self.event(use), str(self.folder), number, tags)
         return self.site.http.get(f"/v1/jobs/{job_id}?wait_sec=0").json()
 
     def hook(self, name: str, use: Use, claim: str = "first", headers: Any = (), **more: Any) -> Any:
