@@ -110,12 +110,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
         close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
-    mark_in_flight(ctx, job)
-    job.phase, job.attempt.by_agent = "granted", by_agent
-    job.attempt.number, job.attempt.grant_id, job.attempt.is_reinstated = attempt, grant_id, False
-    job.attempt.granted_at_ms = ctx.at_ms
-    job.basis_kinds = sorted({*job.basis_kinds, *(entry.kind for entry in grant_event.basis)})
-    job.attempt.failures_count = action.failures_count
+    _open_attempt(ctx, job, grant_event, action)
     # The grant goes straight to the submitting call only if the current input is the intent itself. After any wait,
     # that call may be gone, and another call must be able to take the grant.
     runner_id = intent.runner_id if job.attempt.by_agent and ctx.record.value == job.intent else None
@@ -133,6 +128,16 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
     job.attempt.grant_route = route if intent.terms_hash and not by_agent else None
     ctx.send(*route, grant_event, grant_id)
+
+
+def _open_attempt(ctx: GateContext, job: JobEntry, grant: Grant, action: Action) -> None:
+    """Record in a job's entry that it has this grant."""
+    mark_in_flight(ctx, job)
+    job.phase, job.attempt.by_agent = "granted", grant.pool == AGENT_POOL
+    job.attempt.number, job.attempt.grant_id, job.attempt.is_reinstated = grant.attempt, grant.grant_id, False
+    job.attempt.granted_at_ms = ctx.at_ms
+    job.basis_kinds = sorted({*job.basis_kinds, *(entry.kind for entry in grant.basis)})
+    job.attempt.failures_count = action.failures_count
 
 
 def _get_converted_amount(action: Action, job: JobEntry) -> float | None:
