@@ -348,5 +348,6 @@ class Resolution(Event, kw_only=True):
     is_unreliable: IsUnreliable = False
     is_corrected: Annotated[bool, "whether an approver edited the job, or added a limit that may stop it"] = False
     renamed: Renamed = {}
+    is_silence_enough: Annotated[bool, "for a workflow: whether it has expired where a timeout may approve"] = False
     is_given_up: Annotated[bool, "whether it expired because the desk could not process an input"] = False
     is_passed_on: Annotated[bool, "whether it was withdrawn because a model leaves it to the agent's user"] = False

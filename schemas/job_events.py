@@ -120,6 +120,9 @@ class Intent(Event, kw_only=True):
     correlation_id: CorrelationId | None = None
     tenant: Tenant
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"
+    has_waited: Annotated[
+        bool, "from a workflow: whether its run has waited for people, or is older than the policy"
+    ] = False
     ancestors: Annotated[
         list[Ancestor], "only from a workflow: who has handed the job on, the run's starter first"
     ] = []
@@ -318,6 +321,7 @@ class Closed(SubmissionEvent, kw_only=True):
     score: Annotated[TrustScore | None, "the agent's score, if the job has changed it"] = None
     request_id: RequestId | None = None
     run_id: RunId | None = None
+    is_silence_enough: Annotated[bool, "for a workflow: whether it has expired where a timeout may approve"] = False
     is_refused: Annotated[bool, "whether the job failed without running, because it exceeds a constraint"] = False
     job_hash: Annotated[str | None, "the hash of the job, if it has ended without a decision"] = None
     on_behalf_of: OnBehalfOf | None = None

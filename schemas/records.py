@@ -342,6 +342,9 @@ class UnlockedAction(msgspec.Struct, kw_only=True):
     queue: Queue
     tier: RiskTier
     thresholds: Annotated[list[Threshold], "who must approve; empty for one person of the queue"] = []
+    timeout_sec: Annotated[int | None, "the deadline that the approval or the action's rules set, in seconds"] = None
+    counts_working_hours: Annotated[bool, "whether its rules count that deadline in working hours"] = False
+    call_hash: Annotated[str, "what identical calls have in common; empty if its payload is not known yet"] = ""
 
 
 Unlocks = Annotated[list[UnlockedAction], "for a workflow's approval: the later actions that it unlocks"]

@@ -239,7 +239,10 @@ class RequestPolicy:
     def list_routes(self, topic: str, action: Action) -> list[tuple[str, str]]:
         """Return the contract's entries that can choose a job topic's queue, each as a condition's hash and a queue."""
         routes = [(route.condition_hash, route.queue) for route in self._routes if route.match.matches_topic(topic)]
-        return [*routes, ("", self._routing.get(action.category or "", self._default_queue))]
+        # With other exchange rates, the same condition chooses other jobs.
+        money = action.facts[AMOUNT].money if routes and AMOUNT in action.facts else None
+        rates = "" if money is None else repr(sorted(money.rates.items()))
+        return [*routes, (rates, self._routing.get(action.category or "", self._default_queue))]
 
     def may_be_routed(self, requested: RequestedAction) -> bool:
         """Return whether one of the contract's `routes` can apply to an action."""

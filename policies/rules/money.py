@@ -8,13 +8,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from copy import copy
 from decimal import Context, Decimal
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from sluicegate.schemas.paths import compile_path, read_path
+from sluicegate.schemas.paths import compile_path, read_path, write_path
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.models import FactEntry
@@ -57,6 +58,16 @@ class Money(msgspec.Struct, frozen=True):
             amount = _ARITHMETIC.scaleb(amount, -places)
         return float(_ARITHMETIC.multiply(amount, Decimal(repr(rate))))
 
+    def respell(self, payload: Any, steps: Sequence[str | int]) -> Any:
+        """Return a payload whose amount at this path, and whose currency, have their one standard spelling."""
+        value = read_path(payload, steps)
+        if self.to_usd(value, payload) is None:
+            return payload
+        payload = _replace_at(payload, steps, str(_ARITHMETIC.normalize(Decimal(str(value)))))
+        if self.currency_steps is not None:
+            payload = _replace_at(payload, self.currency_steps, read_path(payload, self.currency_steps).upper())
+        return payload
+
 
 def compile_money(entry: FactEntry, rates: Mapping[str, float]) -> Money | None:
     """Return how a declared fact states money; None if it is a plain number."""
@@ -64,6 +75,14 @@ def compile_money(entry: FactEntry, rates: Mapping[str, float]) -> Money | None:
         return None
     steps = None if entry.currency_path is None else compile_path(entry.currency_path)
     return Money(rates, entry.currency or USD, steps, entry.minor_units)
+
+
+def _replace_at(payload: Any, steps: Sequence[str | int], value: str) -> Any:
+    """Return a payload with another value at a path that it has. Only the containers on that path are copied."""
+    changed = copy(payload)
+    inner = _replace_at(read_path(payload, steps[:1]), steps[1:], value) if len(steps) > 1 else value
+    write_path(changed, steps[:1], inner)
+    return changed
 
 
 def _parse_amount(value: Any, places_max: int) -> Decimal | None:

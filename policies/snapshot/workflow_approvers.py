@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from sluicegate.policies.documents.definition import Definition, Step
 from sluicegate.policies.people.requests import (
     RequestedAction,
@@ -78,7 +80,14 @@ def describe_unlocked(policy: CompiledPolicy, ask: Ask, step: Step, payload: Any
     requested = RequestedAction(agent_id, step.topic, derivable.union(tags), all_facts, derivable)
     own_settings = {LAYER: settings_from_ask(ask, by_policy=True)}
     terms = policy.requests.resolve_settings(rules, action, requested, layer_settings=own_settings)
-    return UnlockedAction(step=step.name, queue=terms.queue, tier=terms.tier, thresholds=terms.thresholds)
+    return UnlockedAction(
+        step=step.name,
+        queue=terms.queue,
+        tier=terms.tier,
+        thresholds=terms.thresholds,
+        timeout_sec=terms.timeout_sec,
+        counts_working_hours=terms.counts_working_hours,
+    )
 
 
 def resolve_step_terms(policy: CompiledPolicy, agent_id: str, topic: str, rule: RuleRef, ask: Ask) -> RequestSettings:
@@ -90,4 +99,7 @@ def resolve_step_terms(policy: CompiledPolicy, agent_id: str, topic: str, rule: 
         timeout_may_approve=False,
         layer_settings={LAYER: settings_from_ask(ask, by_policy=True)},
     )
+    timeout_sec = min(filter(None, (action.timeout_sec for action in ask.unlocks)), default=terms.timeout_sec)
+    counts_working_hours = any(action.counts_working_hours for action in ask.unlocks)
+    terms = replace(terms, timeout_sec=timeout_sec, counts_working_hours=counts_working_hours)
     return policy.requests.add_unlocked(terms, ask.unlocks, is_about_job=False)

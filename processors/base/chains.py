@@ -19,6 +19,7 @@ import msgspec
 
 from sluicegate.policies.snapshot.compile import WORKFLOWS_OWNER, CompiledPolicy
 from sluicegate.processors.base.context import DEFAULT_DESK, StepContext
+from sluicegate.schemas.call_identity import describe_call
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import Ancestor, ChainAnswer, DenialChange, EarlierAgent, InheritedDenial, Intent, Relay
 from sluicegate.schemas.ids import WORKFLOW, derive_id
@@ -80,6 +81,15 @@ def qualify_name(intent: Intent, name: str) -> str:
     """Return a name that only the job's end user has. The agents that start one workflow also get different names."""
     starter, for_user = get_starter(intent), get_user(intent).qualify(name)
     return for_user if starter is None else f"{for_user} {starter.agent_id}"
+
+
+def compute_call_hash(ctx: StepContext[Any], agent_id: str, topic: str, payload: Any, folder: str | None = None) -> str:
+    """Return the `call_hash` of an agent's call. Another spelling of the same amount does not change it."""
+    for fact in ctx.control.policy.get_action(topic).facts.values():
+        if fact.money is not None and fact.of_many is None:
+            payload = fact.money.respell(payload, fact.steps)
+    # With the agent in the hash, no agent can test a guess about the payload of another one.
+    return ctx.control.keyed_hash(f"call {agent_id} {describe_call(topic, payload, folder)}")
 
 
 def find_barred_people(policy: CompiledPolicy, ancestors: Iterable[Ancestor]) -> Mapping[str, bool]:

@@ -79,7 +79,7 @@ def _check_conflict(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
     if (step := find_other_step(ctx, request, person)) is not None:
         return (
             "already_voted",
-            f"you have approved the step `{step}` of this run; another person must approve this step",
+            f"you have approved the step `{step}` of this run; another person must decide this",
         )
     return None
 

@@ -22,6 +22,7 @@ from sluicegate.processors.desk.staffing import (
     add_waiting_time,
     find_next_queue,
     has_available_reviewer,
+    is_silence_enough,
     is_staffed,
     list_approvers,
 )
@@ -54,7 +55,7 @@ from sluicegate.schemas.events import (
     VerdictRef,
     Viewed,
 )
-from sluicegate.schemas.ids import BY_FAILSAFE, BY_MODEL, BY_PROBE, derive_id
+from sluicegate.schemas.ids import BY_FAILSAFE, BY_MODEL, BY_PROBE, WORKFLOW, derive_id
 from sluicegate.schemas.model_sign_off import DESK_ORIGIN
 from sluicegate.streams.contract.topics import RESOLUTIONS
 from sluicegate.streams.keys.identity import Principal
@@ -322,6 +323,8 @@ def resolve(
     if outcome == "approved" and request.created_at_ms < ctx.state.doubted_until_ms:
         outcome, by, verdicts, verdict, permit = "expired", BY_FAILSAFE, [], None, None
     is_unreliable = outcome == "approved" and all(scores.is_flagged(ctx, one.approver_id) for one in verdicts)
+    is_overdue_step = outcome == "expired" and by != BY_FAILSAFE and request.agent_id.startswith(WORKFLOW)
+    may_continue = is_overdue_step and is_silence_enough(ctx, entry, request)
     for person in list(entry.claims):
         release_claim(ctx, request.request_id, entry, person)
     resolved = ctx.journal(
@@ -344,7 +347,7 @@ def resolve(
     elif entry.probe is None:
         resolution = _build_resolution(request, resolved, verdicts, constraints, verdict)
         resolution.permit, resolution.of_request_id, resolution.is_erased = permit, entry.of_request_id, is_erased
-        resolution.renamed = entry.renamed
+        resolution.renamed, resolution.is_silence_enough = entry.renamed, may_continue
         ctx.send(RESOLUTIONS, request.reply_key, resolution, derive_id("resolution", request.request_id))
     if verdict is not None and entry.model_answer == "approve" and not is_unreliable:
         agrees = outcome == "approved" and not verdict.edited and not may_stop_call(request, verdict)

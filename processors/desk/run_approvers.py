@@ -5,7 +5,7 @@ The desk must keep this itself, because the requests of parallel steps are open 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import Final
 
 import msgspec
@@ -13,6 +13,7 @@ import msgspec
 from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.schemas.events import ApprovalRequest
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.streams.contract.topics import DAY_MS
 
 RETENTION_MS: Final = 2 * 366 * DAY_MS
@@ -25,8 +26,16 @@ class _RunApprovers(msgspec.Struct):
     forget_at_ms: int
 
 
+class _Unlockers(msgspec.Struct):
+    step_by_person: dict[str, str]
+    forget_at_ms: int
+
+
 def load_other_steps(ctx: DeskContext, request: ApprovalRequest) -> dict[str, str]:
     """Return the people who may not decide a request, each with the other step of its run that they have approved."""
+    if request.kind == "audit" and request.agent_id.startswith(WORKFLOW):  # nobody audits what they have unlocked
+        unlockers = ctx.get(f"unlocked/{request.run_id}", _Unlockers)
+        return {} if unlockers is None else unlockers.step_by_person
     step, groups = request.separate_step, {*request.separate_groups}
     is_separate = (step or groups) and request.kind != "second_review"
     if not is_separate or (stored := ctx.get(f"run/{request.run_id}", _RunApprovers)) is None:
@@ -42,8 +51,13 @@ def find_other_step(ctx: DeskContext, request: ApprovalRequest, person: str) -> 
     return next((steps[name] for name in ctx.control.desk.list_ids(person) if name in steps), None)
 
 
-def record_approval(ctx: DeskContext, request: ApprovalRequest, people: Iterable[str]) -> None:
+def record_approval(ctx: DeskContext, request: ApprovalRequest, people: Collection[str]) -> None:
     """Remember that an approval of a request was given by, or for, these people."""
+    if request.unlocks and request.kind != "second_review":
+        name = f"unlocked/{request.run_id}"
+        earlier = ctx.get(name, _Unlockers)
+        steps = (earlier.step_by_person if earlier else {}) | dict.fromkeys(people, request.unlocks[0].step)
+        ctx.put_expiring(name, _Unlockers(steps, ctx.at_ms + RETENTION_MS), queue="runs", new=earlier is None)
     if (step := request.separate_step) is not None and request.kind != "second_review":
         name = f"run/{request.run_id}"
         stored = ctx.get(name, _RunApprovers)

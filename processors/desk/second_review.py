@@ -106,12 +106,16 @@ def draw_after_grant(
 
 def get_rate(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, *next_approvers: str) -> Decimal:
     """Return the probability of a second review. It is 1 after a flagged person, if somebody else can give one."""
-    if request.kind != "intent":
+    if not _lets_jobs_run(request):
         return Decimal(0)
     is_flagged = any(scores.is_flagged(ctx, person) for person in (*_list_approvers(entry), *next_approvers))
     if is_flagged and _has_second_reviewer(ctx, entry, request, *next_approvers):
         return Decimal(1)
     return ctx.control.desk.second_review_rate
+
+
+def _lets_jobs_run(request: ApprovalRequest) -> bool:
+    return request.kind == "intent" or (request.kind == "step" and bool(request.unlocks) and not request.choices)
 
 
 def _list_approvers(entry: RequestEntry) -> list[str]:
@@ -128,7 +132,7 @@ def _has_second_reviewer(ctx: DeskContext, entry: RequestEntry, request: Approva
 def warn_if_unchecked(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Raise one alarm per flag if only flagged people have approved a job, and nobody else can review it."""
     approvers = _list_approvers(entry)
-    if request.kind != "intent" or not all(scores.is_flagged(ctx, person) for person in approvers):
+    if not _lets_jobs_run(request) or not all(scores.is_flagged(ctx, person) for person in approvers):
         return
     score = scores.load_score(ctx, "person", approvers[-1])
     if not score.has_warned and not _has_second_reviewer(ctx, entry, request):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from sluicegate.policies.people.shifts import add_working_time, is_long_enough, list_duty, list_shifts, subtract
 from sluicegate.processors.desk.eligibility import Voter, build_thresholds, iter_eligible, resolve_voter
-from sluicegate.processors.desk.state import DeskContext, RequestEntry, load_duty
+from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk, load_duty
 from sluicegate.streams.contract.topics import DAY_MS
 
 if TYPE_CHECKING:
@@ -103,6 +103,12 @@ def add_waiting_time(ctx: DeskContext, entry: RequestEntry, request: ApprovalReq
         spans = [span for person in people for span in list_shifts(person, period, ctx.control.find_zone)]
         ends_ms.append(add_working_time(spans or [period], duration_ms) or period[1])
     return max(ends_ms)
+
+
+def is_silence_enough(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:
+    """Return whether an overdue request may let its work go on, if its rule or its workflow says so."""
+    is_untouched = not entry.votes and not entry.get_holders(ctx.at_ms)
+    return is_untouched and not is_high_risk(request) and was_watched(ctx, entry, request)
 
 
 def was_watched(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest) -> bool:

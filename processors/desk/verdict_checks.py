@@ -21,8 +21,8 @@ import msgspec
 from sluicegate.policies.people.requests import check_permit, choose_maximum
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.processors.desk.staffing import find_next_queue, was_watched
-from sluicegate.processors.desk.state import DeskContext, RequestEntry, is_high_risk
+from sluicegate.processors.desk.staffing import find_next_queue, is_silence_enough
+from sluicegate.processors.desk.state import DeskContext, RequestEntry
 from sluicegate.schemas.events import ApprovalRequest, Correction, Verdict, VerdictKind
 
 EVIDENCE_ATTRIBUTES: Final = {"decision_ts": "decision_ts_ms"}
@@ -100,9 +100,7 @@ def is_approved_on_timeout(ctx: DeskContext, entry: RequestEntry, request: Appro
     its first queue must have been on duty. Otherwise an agent could exclude its only reviewer, by naming them as
     the person it acts for, and wait for the timeout.
     """
-    is_untouched = not entry.votes and not entry.get_holders(ctx.at_ms)
-    can_auto_approve = request.on_timeout == "approve" and not is_high_risk(request) and is_untouched
-    return can_auto_approve and was_watched(ctx, entry, request)
+    return request.on_timeout == "approve" and is_silence_enough(ctx, entry, request)
 
 
 def _check_choice(verdict: Verdict, request: ApprovalRequest) -> tuple[str, str] | None:
@@ -182,6 +180,11 @@ def _check_constraints(ctx: DeskContext, verdict: Verdict, request: ApprovalRequ
         looser = ctx.control.policy.find_loosened_constraints(requested, msgspec.json.decode(request.constraints))
     except (msgspec.MsgspecError, ConstraintError, RecursionError) as error:
         return "bad_constraints", f"the constraints cannot be read ({error}); send a JSON object of known constraints"
+    if requested and request.kind == "step":
+        return (
+            "bad_constraints",
+            "this step is no job, so nothing would enforce a limit; approve it as it is, or deny it",
+        )
     if looser:
         names = ", ".join(f"`{name}`" for name in looser)
         return "looser", f"{names} would allow more than the policy does; a verdict may only allow less"

@@ -203,7 +203,7 @@ def _tell_starter(
 
 def apply_change(ctx: GateContext, change: DenialChange) -> None:
     """Let what people have decided about a workflow's job count for the current agent, which has started the run."""
-    if change.denied is not None and change.call_hash:  # a run's own request is no call
+    if change.denied is not None and change.call_hash:  # a denied step's later payloads may be unknown
         _store_denial(ctx, change.starter, change.starter.correlation_id or "", change.call_hash, change.denied)
     _end_denials(ctx, change.starter, change.call_hash, change.lifted)
 

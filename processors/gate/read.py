@@ -38,12 +38,11 @@ from sluicegate.policies.snapshot.subject import (
     inspect_payload,
     merge_tags,
 )
-from sluicegate.processors.base.chains import get_starter
+from sluicegate.processors.base.chains import compute_call_hash, get_starter
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
 from sluicegate.processors.gate.end_users import matches_signed_user, needs_signed_user_check
 from sluicegate.processors.gate.facts import ReadingHistory, get_read_facts, to_recorded_facts
 from sluicegate.processors.gate.state import GateContext
-from sluicegate.schemas.call_identity import describe_call
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError
 from sluicegate.schemas.events import EditedPayload, Intent, Reading, Resolution, Scope, ScopeDuration, Sealed
@@ -151,8 +150,7 @@ def hash_call_as(ctx: GateContext, content: Content, agent_id: str) -> str:
     intent = content.intent
     action = ctx.control.policy.get_action(intent.topic)
     folder = find_place(action, content.session).cwd if action.effects or action.text_facts else None
-    # With the agent in the hash, no agent can test a guess about the payload of another one.
-    return ctx.control.keyed_hash(f"call {agent_id} {describe_call(intent.topic, content.payload, folder)}")
+    return compute_call_hash(ctx, agent_id, intent.topic, content.payload, folder)
 
 
 def apply_edits(ctx: GateContext, intent: Intent, event: Resolution, edits: Sealed) -> Intent | str:

@@ -54,7 +54,7 @@ from sluicegate.schemas.events import (
     Sealed,
     Share,
 )
-from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 from sluicegate.streams.control.scopes import format_job_scope
 
@@ -398,6 +398,7 @@ def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntr
     """Return the entry of a job that has just arrived."""
     active = ctx.control.state.active
     is_policy_newer = active is not None and active.appended_at_ms > ctx.record.timestamp_ms
+    has_waited = intent.has_waited and intent.agent_id.startswith(WORKFLOW)
     return JobEntry(
         phase="held",
         job_hash=intent.job_hash,
@@ -405,7 +406,7 @@ def create_job(ctx: GateContext, intent: Intent, submission_seq: int) -> JobEntr
         conversation=intent.correlation_id,
         submission_seq=submission_seq,
         control_offset=ctx.control.offset,
-        submitted_under="" if is_policy_newer else describe_conditions(ctx, intent),
+        submitted_under="" if is_policy_newer or has_waited else describe_conditions(ctx, intent),
         judged=Judged(constraints=intent.constraints),
     )
 
@@ -568,6 +569,7 @@ def close_job(
     by: str | None,
     *,
     is_refused: bool = False,
+    is_silence_enough: bool = False,
 ) -> None:
     """Close the job and tell its agent. The entry stays for the idempotency window, so that the id is not used again.
 
@@ -590,6 +592,7 @@ def close_job(
         run_id=intent.run_id,
         job_hash=None if job.decision_seq else job.job_hash,
         **copy_user(intent),
+        is_silence_enough=is_silence_enough,
         is_refused=is_refused and not job.attempt.lost,
     )
     if is_refused and not job.attempt.lost:

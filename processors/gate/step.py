@@ -341,6 +341,7 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
             "expired",
             unprocessable.REASON if event.is_given_up else "nobody answered in time",
             "desk",
+            is_silence_enough=event.is_silence_enough,
         )
     else:
         close_job(ctx, intent, job, "withdrawn", job.withdrawn_because or None, f"agent/{event.agent_id}")

@@ -25,10 +25,10 @@ from sluicegate.policies.people.requests import make_ask_rule
 from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
 from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
-from sluicegate.processors.base.chains import Chain, relay_denial
-from sluicegate.processors.base.context import ERASED_REASON
+from sluicegate.processors.base.chains import Chain, compute_call_hash, relay_denial
+from sluicegate.processors.base.context import ERASED_REASON, get_decider
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
-from sluicegate.processors.workflows.routes import find_outdated_approval, remember_routes
+from sluicegate.processors.workflows import unlocks
 from sluicegate.processors.workflows.state import CLEANUP_TIMER, LoadedRun, StepResult, result_name
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import KeyErased, SealingError
@@ -38,6 +38,7 @@ from sluicegate.schemas.events import (
     DenialChange,
     IdenticalCall,
     Intent,
+    Resolution,
     RunEnded,
     Sealed,
     StepChanged,
@@ -102,6 +103,12 @@ def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> Non
 
 def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent) -> None:
     step = loaded.definition.steps.get(change.step)
+    if (
+        step is not None
+        and (change.kind, step.on_timeout) == ("timed_out", "continue")
+        and not loaded.is_silence_enough
+    ):
+        unlocks.mark_unanswered(loaded, step)
     is_action = step is not None and step.topic
     has_own_request = (
         change.kind == "requested" and step is not None and loaded.run.steps[change.step].requesting_action is None
@@ -172,8 +179,10 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
-    if approval is None and (outdated := find_outdated_approval(loaded, act.step)) is not None:
-        intent.ask = build_ask(loaded.definition, outdated)
+    earlier, active = unlocks.list_approvals(loaded, act.step), ctx.control.state.active
+    intent.has_waited = bool(earlier) or (active is not None and active.appended_at_ms > loaded.start.at_ms)
+    if approval is None and (void := [one for one in earlier if not unlocks.still_covers(loaded, one, act.step)]):
+        intent.ask = build_ask(loaded.definition, void[-1])
     if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
         intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")
@@ -238,7 +247,7 @@ def _build_ask(loaded: LoadedRun, step: Step | None, carrier_id: str, attempts: 
     if not step.topic:
         ask = build_ask(loaded.definition, step, attempts)
     ask.unlocks = loaded.ctx.control.read_sealed(list_unlocked, loaded, step, ask, carrier_id)
-    remember_routes(loaded, step, (action.step for action in ask.unlocks))
+    unlocks.remember_unlocks(loaded, step, ask.unlocks)
     return ask
 
 
@@ -246,7 +255,15 @@ def list_unlocked(loaded: LoadedRun, step: Step, ask: Ask, carrier_id: str) -> l
     """Return the people of each action that an answer about a step unlocks. `verify` needs ``carrier_id``."""
     steps, run, policy = loaded.definition.steps, loaded.run, loaded.ctx.control.policy
     waiting = (steps[name] for name in find_unlocked_actions(steps, step.name) if run.steps[name].phase == "waiting")
-    return [describe_unlocked(policy, ask, action, loaded.values.predict_payload(run, action)) for action in waiting]
+    unlocked = []
+    for action in waiting:
+        payload = loaded.values.predict_payload(run, action)
+        unlocked.append(describe_unlocked(policy, ask, action, payload))
+        if payload is not None:
+            unlocked[-1].call_hash = compute_call_hash(
+                loaded.ctx, loaded.start.agent_id, action.topic, msgspec.json.decode(_to_json(payload))
+            )
+    return unlocked
 
 
 def _get_parent_jobs(loaded: LoadedRun) -> list[str]:
@@ -343,16 +360,24 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
         choices=list(ask.choices),
         on_timeout=terms.on_timeout,
         thresholds=terms.thresholds,
+        counts_working_hours=terms.counts_working_hours,
     )
     send_request(ctx, request)
 
 
-def report_denial(loaded: LoadedRun, step: str, request_id: str, by: str | None) -> None:
-    """Let the denial of a run's own request end the conversation permits of the agent that has started the run."""
+def report_denial(loaded: LoadedRun, step: str, event: Resolution) -> None:
+    """Let the denial of a run's own request stand against its calls, and end the permits of the run's conversation."""
     ancestors = _get_chain(loaded, None).ancestors
-    denied = IdenticalCall(request_id=request_id, job_id=request_id, at_ms=loaded.ctx.at_ms, outcome="denied", by=by)
-    change = DenialChange(starter=ancestors[0], call_hash="", denied=denied)
-    relay_denial(loaded.ctx, _get_agent_id(loaded, step), "", (one for one in ancestors if one.correlation_id), change)
+    denied = IdenticalCall(
+        request_id=event.request_id,
+        job_id=event.job_id,
+        at_ms=loaded.ctx.at_ms,
+        outcome="denied",
+        by=get_decider(event),
+    )
+    for call_hash in unlocks.list_call_hashes(loaded, step) or [""]:
+        change = DenialChange(starter=ancestors[0], call_hash=call_hash, denied=denied)
+        relay_denial(loaded.ctx, _get_agent_id(loaded, step), "", ancestors, change)
 
 
 def seal_request_payload(

@@ -77,6 +77,8 @@ class LoadedRun:
 
     def __init__(self, ctx: RunContext, start: RunStart, run: Run) -> None:
         self.ctx, self.start, self.run = ctx, start, run
+        self.is_silence_enough = False
+        """Whether the current input is an expiry that the desk would have accepted as an approval by timeout."""
         self.definition: Definition = load_definition(start.documents, start.workflow)
         self.values = RunValues(self.definition, lambda: open_json(ctx, start.trigger), self._load_result)
 

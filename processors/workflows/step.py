@@ -38,7 +38,6 @@ from sluicegate.processors.base.context import (
 from sluicegate.processors.gate.limits import check_envelope
 from sluicegate.processors.workflows.effects import apply_effects, report_denial
 from sluicegate.processors.workflows.parents import PARENTS_TIMER, PENDING_ENTRY, PendingTrigger, ask_about_parents
-from sluicegate.processors.workflows.routes import routes_name
 from sluicegate.processors.workflows.state import (
     CLEANUP_TIMER,
     RUN_ENTRY,
@@ -53,6 +52,7 @@ from sluicegate.processors.workflows.state import (
     open_json,
     result_name,
 )
+from sluicegate.processors.workflows.unlocks import unlocks_name
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import (
     Ancestor,
@@ -394,6 +394,7 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
         return False
     if event.outcome == "unknown":
         machine.lost(name, attempt)
+    loaded.is_silence_enough = event.is_silence_enough
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
     can_retry = event.outcome in ("failed", "lapsed") and _is_repeat_safe(loaded, name)
     reason = event.reason or f"the job ended as `{event.outcome}`"
@@ -453,7 +454,8 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
     if event.is_erased:  # as for a request whose payload is erased before it is opened
         outcome, reason = "failed", ERASED_REASON
     if outcome == "denied":
-        report_denial(loaded, step_attempt[0], event.request_id, get_decider(event))
+        report_denial(loaded, step_attempt[0], event)
+    loaded.is_silence_enough = event.is_silence_enough
     if not machine.resolved(*step_attempt, outcome, reason, event.choice):
         ctx.note("resolution", "no longer needed")
     apply_effects(loaded, machine)
@@ -489,7 +491,7 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
         return
     for name in loaded.definition.steps:
         ctx.delete(result_name(name))
-        ctx.delete(routes_name(name))
+        ctx.delete(unlocks_name(name))
     ctx.delete(START_ENTRY)
     ctx.delete(RUN_ENTRY)
     ctx.note("forgotten", "the idempotency window of the run is over")

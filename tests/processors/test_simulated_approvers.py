@@ -8,7 +8,7 @@ import pytest
 
 from sluicegate.policies.people import requests, thresholds
 from sluicegate.policies.snapshot import compile as compiling
-from sluicegate.processors.desk import changes, staffing, verdict_checks
+from sluicegate.processors.desk import changes, staffing
 from sluicegate.processors.gate import state
 from tests.support.simulation.approvers import simulate_office
 
@@ -19,7 +19,7 @@ OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("doubt never lowers", requests._Route, "matches", lambda *args: bool(_MATCHES(*args))),
     ("different queues", thresholds, "count_unfilled", lambda _: 0),
     ("no job starts outside", compiling.CompiledPolicy, "get_time_windows", lambda *_: {}),
-    ("silence approves only", verdict_checks, "was_watched", lambda *_: True),
+    ("silence approves only", staffing, "was_watched", lambda *_: True),
     ("a request's people can", changes, "find_successors", lambda *_: {}),
     ("totals have", state, "release_amounts", lambda *_: None),
     ("a claim makes nobody", staffing, "is_blocked_by_claim", lambda *_: False),
