@@ -11,7 +11,7 @@ from sluicegate.policies.people import thresholds
 from sluicegate.policies.rules.money import Money
 from sluicegate.policies.snapshot import compile as compiling
 from sluicegate.policies.snapshot.load import parse_bundle
-from sluicegate.processors.desk import changes, verdict_checks
+from sluicegate.processors.desk import changes, staffing
 from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.schemas.events import AuditDrawn, Closed, Journal, RequestEscalated, RequestOpened
 from sluicegate.testing import Gate
@@ -243,7 +243,7 @@ def approve_after_a_rename() -> FinanceWorld:
     ("scene", "owner", "name", "answer", "fault"),
     [
         (approve_late, compiling.CompiledPolicy, "get_time_windows", {}, "outside the hours"),
-        (stay_silent_on_saturday, verdict_checks, "was_watched", True, "nobody was on duty"),
+        (stay_silent_on_saturday, staffing, "was_watched", True, "nobody was on duty"),
         (approve_for_two_queues, thresholds, "count_unfilled", 0, "fewer people"),
         (approve_after_a_rename, changes, "find_successors", {"treasury": "clerks"}, "may not decide"),
     ],
