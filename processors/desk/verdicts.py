@@ -13,7 +13,7 @@ apply. A denial needs no claim, because a reviewer must always be able to stop a
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -213,9 +213,11 @@ def _count_verdict(
     entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
     votes = list_votes(entry)
     thresholds = build_thresholds(ctx, entry, request)
-    missing = thresholds.count_missing(votes)
+    missing: Mapping[str, int]
     if entry.in_second_review:
         missing = {"": 1} if desk_second.needs_another_group(ctx, entry, request) else {}
+    else:
+        missing = thresholds.count_missing(votes)
     denied = verdict.verdict == "deny" and (entry.in_second_review or thresholds.is_denied(votes))
     accepted = ctx.journal(
         VerdictAccepted,

@@ -545,8 +545,8 @@ class ApprovalChecker:
             return False
         if not self._is_within_limits(judged, given):
             return False
-        source = self._records.find_request(given.permit_id) or given
-        if get_user(source) != get_user(given) or not covers_user(given, judged.intent):
+        request = self._records.find_request(given.permit_id)
+        if get_user(request or given) != get_user(given) or not covers_user(given, judged.intent):
             return False
         is_for_conversation = given.is_for_one_conversation or given.is_from_user
         if is_for_conversation and not is_in_conversation(judged.intent.correlation_id, given.conversation):
@@ -557,14 +557,12 @@ class ApprovalChecker:
         votes = [CountedVerdict(person, "approve") for person in self._iter_givers(given) if person not in barred]
         settings = judged.control.policy.requests.get_rule_settings(rule)
         if settings.route and not settings.any_of:  # The rule has no quorum, so one person from its queue is enough.
-            request = self._records.find_request(given.permit_id)
             if request is None:
                 return False
             if settings.tier == "high":  # The rule's tier counts, whatever the recorded request says.
                 request = replace(request, tier="high")
             queues = self._list_queues(request, settings.route)
             return any(desk.can_serve(vote.member, queue) for desk in self._desks for vote in votes for queue in queues)
-        request = self._records.find_request(given.permit_id)
         routed = {settings.route} if settings.route else set()
         if settings.route and request is not None:
             routed = self._list_queues(replace(request, tier="high"), settings.route)

@@ -21,7 +21,7 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from sluicegate.policies.people.offers import is_barred
-from sluicegate.processors.base.chains import build_chain
+from sluicegate.processors.base.chains import Chain
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.tree.index import INDEXED_TOPICS
@@ -476,8 +476,8 @@ class JobChecker:
         if (granted.topic, granted.pool) != (decision.topic, decision.pool):
             self._fail(f"{name} for another topic or pool than its decision")
             return
-        earlier_ids = build_chain(granted.ancestors, ()).list_agent_ids(granted.agent_id)
-        if earlier_ids != [agent.agent_id for agent in decision.earlier_agents]:
+        levels = {agent.agent_id: agent.level for agent in decision.earlier_agents}
+        if Chain(tuple(granted.ancestors), levels=levels).list_agents(granted.agent_id) != decision.earlier_agents:
             self._fail(f"{name} without the earlier agents of its decision")
             return
         reason = self._approvals.find_grant_reason(decision, granted)
