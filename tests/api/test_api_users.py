@@ -231,4 +231,4 @@ def test_a_job_that_may_have_run_is_not_called_unknown_without_a_warning(site: S
     site.submit("token", job_id="waiting")
     site.world.command("records_lost", "everything", jobs=["job:deployer/lost", "job:deployer/waiting"])
     for job_id, warning in (("lost", "may have run"), ("waiting", "may have run"), ("other", "may still run")):
-        assert warning in str(site.send("token", "GET", f"jobs/{job_id}"))
+        assert warning in str(site.send("token", "GET", f"jobs/{job_id}?wait_sec=0"))
