@@ -244,9 +244,9 @@ class RequestPolicy:
         rates = "" if money is None else repr(sorted(money.rates.items()))
         return [*routes, (rates, self._routing.get(action.category or "", self._default_queue))]
 
-    def may_be_routed(self, requested: RequestedAction) -> bool:
-        """Return whether one of the contract's `routes` can apply to an action."""
-        return any(route.matches(requested) is not False for route in self._routes)
+    def list_routed_queues(self, requested: RequestedAction) -> list[str]:
+        """Return the queues of those `routes` of the contract that can apply to an action."""
+        return [route.queue for route in self._routes if route.matches(requested) is not False]
 
     @property
     def _default_queue(self) -> str:

@@ -104,11 +104,11 @@ def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRe
 
     The job counts against the agent's limit of open requests meanwhile.
     """
-    timeout_sec = _get_terms(ctx, intent, job, rules, all_evaluated=True).timeout_sec
+    terms = _get_terms(ctx, intent, job, rules, all_evaluated=True)
     unmark_in_flight(ctx, job)
     ctx.state.open_requests += 1
     job.phase, job.approval.rules_to_confirm = "confirming", rules
-    job.hold_until_ms = ctx.at_ms + (timeout_sec or ctx.control.settings.request_timeout_sec) * 1000
+    job.hold_until_ms = ctx.at_ms + terms.resolve_timeout_sec(ctx.control.settings.request_timeout_sec) * 1000
     ctx.set_timer(timer_name(intent.job_id), job.hold_until_ms)
 
 

@@ -51,7 +51,7 @@ from sluicegate.processors.verify.proven_model import find_approving_answer, fin
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, is_in_conversation
+from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, WORKFLOW, is_in_conversation
 from sluicegate.schemas.queue_renames import chain_renames, rename_groups, rename_queues
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.control.fold import can_break_glass
@@ -712,4 +712,6 @@ def _find_request_fault(
     terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=is_routine)
     if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):
         return "asks for other people, or fewer, than its policy does"
+    if ask is None and intent.agent_id.startswith(WORKFLOW) and request.separate_groups != terms.separate_groups:
+        return "accepts the approvers of other steps of its run"
     return None

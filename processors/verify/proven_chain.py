@@ -35,6 +35,10 @@ def find_chain_fault(
         return "does not name the agents that have handed the job on"
     if any(agent_id not in latest or latest[agent_id].level != level for agent_id, level in levels.items()):
         return "does not use the levels of the agents that have handed the job on"
+    verified = intent.ancestors if intent.agent_id.startswith(WORKFLOW) else []
+    grants = (one for one in records.list_own(ev.Granted) if one.submission_seq == decision.submission_seq)
+    if any(one.is_verified and one not in verified for granted in grants for one in granted.ancestors):
+        return "has led to a grant that shows a parent as verified which the agent has only named"
     if ancestors and decision.permit_ids:
         return "uses a permit although the job was handed on"
     was_approved = any(

@@ -179,7 +179,10 @@ class RecordedAnswers(RecordedReading):
         intent = self._intents.get((carrier_id, now.ctx.at_ms))
         recorded = self._requests.get(carrier_id) if intent is None else intent.ask
         self.used_recorded = True
-        return effects.list_unlocked(now, step, ask, carrier_id) if recorded is None else recorded.unlocks
+        if recorded is None:
+            return effects.list_unlocked(now, step, ask, carrier_id)
+        # `add_void_approvals` adds entries about the job itself, and needs no content for them.
+        return [one for one in recorded.unlocks if now.run.steps[one.step].phase == "waiting"]
 
     def _get_shown_payload(
         self, now: LoadedRun, step: str, agent_id: str, topic: str, request: str

@@ -181,8 +181,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
     )
     earlier, active = unlocks.list_approvals(loaded, act.step), ctx.control.state.active
     intent.has_waited = bool(earlier) or (active is not None and active.appended_at_ms > loaded.start.at_ms)
-    if approval is None and (void := [one for one in earlier if not unlocks.still_covers(loaded, one, act.step)]):
-        intent.ask = build_ask(loaded.definition, void[-1])
+    intent.ask = unlocks.add_void_approvals(loaded, step, approval, intent.ask)
     if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
         intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")

@@ -17,9 +17,10 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from sluicegate.policies.documents.definition import Step
+from sluicegate.policies.snapshot.workflow_approvers import build_ask, describe_unlocked
 from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.processors.workflows.state import LoadedRun
-from sluicegate.schemas.events import UnlockedAction
+from sluicegate.schemas.events import Ask, UnlockedAction
 
 
 class _Unlock(msgspec.Struct):
@@ -90,7 +91,31 @@ def list_approvals(loaded: LoadedRun, action: str) -> list[Step]:
     return [step for step in approvals if action in _load(loaded, step.name)]
 
 
-def still_covers(loaded: LoadedRun, approval: Step, action: str) -> bool:
+def add_void_approvals(loaded: LoadedRun, action: Step, carried: Step | None, ask: Ask | None) -> Ask | None:
+    """Return what an action must ask, given the ``ask`` of the approval that it carries anyway, if there is one.
+
+    A job has one request, so that request gets the people of every earlier approval that no longer covers the job.
+    """
+    earlier = (one for one in list_approvals(loaded, action.name) if one != carried)
+    void = [one for one in earlier if not _still_covers(loaded, one, action.name)]
+    if not void:
+        return ask
+    ask = ask or build_ask(loaded.definition, void.pop())
+    by_route = {ask.route: ask}
+    for approval in void:
+        if (same := by_route.get(approval.route)) is None:
+            by_route[approval.route] = build_ask(loaded.definition, approval)
+        elif _load(loaded, approval.name)[action.name].is_unanswered and not approval.allows_same_person:
+            same.approvals += approval.approvals
+        else:
+            same.approvals = max(same.approvals, approval.approvals)
+    for other in by_route.values():
+        if other is not ask:
+            ask.unlocks = [*ask.unlocks, describe_unlocked(loaded.ctx.control.policy, other, action, None)]
+    return ask
+
+
+def _still_covers(loaded: LoadedRun, approval: Step, action: str) -> bool:
     """Return whether one of `list_approvals` was answered, and the action's routes have at most been renamed since."""
     asked, routes = _load(loaded, approval.name)[action], _list_routes(loaded, approval, action)
     if asked.is_unanswered or len(routes) != len(asked.routes):

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from sluicegate.clients.stops import StopFold
 from sluicegate.grants.authority import describe_revocation, get_grant_scope
@@ -208,12 +209,20 @@ def test_the_wait_for_an_answer_ends(monkeypatch: pytest.MonkeyPatch) -> None:
     assert world.grants(world.pay(5, agent="planner"))
 
 
+def verify_all_ancestors(
+    inquiry: chains.Inquiry, chain: chains.Chain, extend: Any = chains.Inquiry.extend
+) -> chains.Chain:
+    chain = extend(inquiry, chain)
+    return replace(chain, ancestors=tuple(replace(one, is_verified=True) for one in chain.ancestors))
+
+
 @pytest.mark.parametrize(
     ("owner", "name", "forged", "fault"),
     [
         (earlier_agents, "start_chain", lambda *_: chains.NO_CHAIN, "does not name the agents"),
         (CompiledPolicy, "bind_to_earlier", lambda _policy, subject, _agents: subject, "cannot be recomputed"),
         (requests, "find_barred_people", lambda *_: {}, "lets an owner or a user"),
+        (chains.Inquiry, "extend", verify_all_ancestors, "as verified"),
     ],
 )
 def test_a_gate_that_ignores_an_earlier_agent_is_found_out(owner: object, name: str, forged: Any, fault: str) -> None:
@@ -222,7 +231,9 @@ def test_a_gate_that_ignores_an_earlier_agent_is_found_out(owner: object, name: 
     world.set_level("planner", 0)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(owner, name, forged)
-        world.hand_on("parent")
+        job_id = world.hand_on("parent")
+        if world.list_open():
+            world.approve(job_id, "carl")
     assert world.verify().faults
     assert fault in "".join(world.list_proof_faults())
 

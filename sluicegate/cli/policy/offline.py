@@ -71,6 +71,7 @@ def check(
     Example:
         sluicegate policy check my-policies --against old-policies
     """
+    from sluicegate.policies.snapshot.layer_warnings import find_layer_warnings
     from sluicegate.policies.snapshot.size import find_size_faults
     from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
 
@@ -82,7 +83,8 @@ def check(
         bundle, faults = try_load_bundle(policy_paths)
         if bundle is not None:
             faults = (*faults, *find_size_faults(bundle, adds_keys=True))
-            faults = (*faults, *find_workflow_warnings(bundle, read_policy_files(policy_paths)))
+            texts = read_policy_files(policy_paths)
+            faults = (*faults, *find_layer_warnings(bundle, texts), *find_workflow_warnings(bundle, texts))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
         faults = reject_ineffective_keys((*faults, *case_faults))
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)

@@ -110,3 +110,16 @@ def test_a_late_approval_demotes_nobody(between: list[Json]) -> None:
     world.approve(*world.list_open(), "carl")
     assert not finish(world)
     assert "demoted" not in [one.change for one in world.events("agent.autonomy", ev.LevelChanged)]
+
+
+@pytest.mark.parametrize("route", ["clerks", "treasury"])
+@pytest.mark.parametrize("hours", [0.2, 0.4], ids=["one unanswered", "both unanswered"])
+def test_a_second_approval_does_not_replace_an_unanswered_one(between: list[Json], route: str, hours: float) -> None:
+    """The treasury has not answered its step in time, and silence may not approve this much."""
+    may_pass = APPROVAL | {"timeout_sec": 600, "on_timeout": "continue"}
+    world = begin([may_pass | {"route": route}, *between], 60_000, may_pass | {"route": "treasury"})
+    world.wait(hours)
+    world.approve(*world.list_open(), "carl" if route == "clerks" else "tom")
+    assert not finish(world)
+    world.approve(*world.list_open(), "tess")
+    assert finish(world)

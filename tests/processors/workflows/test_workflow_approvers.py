@@ -12,6 +12,7 @@ from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.people.offers import can_decide
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
+from sluicegate.processors.gate import requests
 from sluicegate.schemas import events as ev
 from sluicegate.testing import Gate
 from tests.support.worlds.chain_world import APPROVAL, FLOW, NOTE, PAYMENT, WAIT, ChainWorld, flow
@@ -119,6 +120,24 @@ def test_policy_check_warns(steps: list[Json], rules: list[Any], expected: str |
     assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings
 
 
+@pytest.mark.parametrize(
+    ("approvals", "rules", "count"),
+    [
+        ([BY_MANAGER], [], 1),
+        ([BY_MANAGER, APPROVAL], [], 0),
+        ([APPROVAL | {"route": "treasury"}], [], 0),
+        ([BY_MANAGER], [ask("large", {"amount_usd_above": 10_000})], 0),
+    ],
+)
+def test_policy_check_warns_if_a_route_replaces_the_treasury(
+    approvals: list[Json], rules: list[Any], count: int
+) -> None:
+    """The contract sends large payments to the treasury."""
+    steps = flow(*approvals, PAYMENT | {"allow_direct": True})
+    warnings = list_warnings(to_files({"flow": steps, "rules": [*rules, ALLOW], "contract": ROUTES}))
+    assert ["to `treasury`" in warning for warning in warnings] == [True] * count
+
+
 def test_a_route_must_exist() -> None:
     """A misspelt queue is an error."""
     with pytest.raises(PolicyFaults, match="no queue `tresury`"):
@@ -205,3 +224,13 @@ def test_a_denied_step_ends_the_permits_of_its_conversation() -> None:
     world.decide(world.list_open()[0], "deny")
     assert not world.grants(world.pay(700, **in_chat))
     world.check_evidence()
+
+
+def test_a_proof_shows_that_a_request_has_accepted_the_approvers_of_a_step() -> None:
+    """The gate leaves out the groups by which the desk bars them."""
+    world = ChainWorld(flow=flow(PAYMENT), limits=[ask("all", route="treasury")])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(requests, "WORKFLOW", "nobody/")
+        world.begin()
+    world.approve(*world.list_open(), "tess")
+    assert "approvers of other steps" in "".join(world.list_proof_faults())
