@@ -31,6 +31,7 @@ from sluicegate.schemas.records import (
     DecisionKind,
     EarlierAgentIds,
     EarlierAgents,
+    EarlierApproval,
     EndKind,
     Event,
     Fact,
@@ -117,6 +118,7 @@ class Intent(Event, kw_only=True):
     user_source: UserSource = "agent"
     plan_hash: PlanHash | None = None
     ask: Ask | None = None
+    earlier_approval: EarlierApproval | None = None
     correlation_id: CorrelationId | None = None
     tenant: Tenant
     constraints: Annotated[str, "constraints that the submitter adds to those of the policy, as canonical JSON"] = "{}"

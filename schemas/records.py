@@ -345,10 +345,18 @@ class UnlockedAction(msgspec.Struct, kw_only=True):
     timeout_sec: Annotated[int | None, "the deadline that the approval or the action's rules set, in seconds"] = None
     counts_working_hours: Annotated[bool, "whether its rules count that deadline in working hours"] = False
     call_hash: Annotated[str, "what identical calls have in common; empty if its payload is not known yet"] = ""
+    has_amount: Annotated[bool, "whether it is another job than the request's own, and moves money"] = False
 
 
 Unlocks = Annotated[list[UnlockedAction], "for a workflow's approval: the later actions that it unlocks"]
 SeparateStep = Annotated[str, "the approval step, if nobody who approves another step of its run may approve it"]
+
+
+class EarlierApproval(msgspec.Struct, kw_only=True):
+    """From a workflow: the approval steps that have unlocked a job before it was submitted."""
+
+    queues: Annotated[list[str], "the queues that have approved; if the contract routes the job to another, it asks"]
+    approvals: Annotated[int, "how many people must then approve"] = 1
 
 
 class Ask(msgspec.Struct, kw_only=True):

@@ -83,6 +83,7 @@ class StepChanged(Journal, kw_only=True):
     request_id: RequestId | None = None
     reason: Reason | None = None
     branch: Annotated[str | None, "for a condition: the branch taken"] = None
+    is_unclear: Annotated[bool, "for a condition: whether its expressions have not chosen a branch"] = False
 
 
 class RunChanged(Journal, kw_only=True):

@@ -236,17 +236,14 @@ class RequestPolicy:
                 queues += filter(None, self._iter_possible_queues(replace(variant, facts=facts), action.category))
         return [*dict.fromkeys(queues)]
 
-    def list_routes(self, topic: str, action: Action) -> list[tuple[str, str]]:
-        """Return the contract's entries that can choose a job topic's queue, each as a condition's hash and a queue."""
-        routes = [(route.condition_hash, route.queue) for route in self._routes if route.match.matches_topic(topic)]
-        # With other exchange rates, the same condition chooses other jobs.
-        money = action.facts[AMOUNT].money if routes and AMOUNT in action.facts else None
-        rates = "" if money is None else repr(sorted(money.rates.items()))
-        return [*routes, (rates, self._routing.get(action.category or "", self._default_queue))]
+    def list_named_queues(self, action: Action, requested: RequestedAction) -> set[str]:
+        """Return the queues with members that the contract chooses for a job, apart from its default queue."""
+        chosen = {queue for queue in self._list_contract_queues(action, requested) if queue}
+        return chosen.intersection(self._listed_queues) - {self._default_queue}
 
-    def list_routed_queues(self, requested: RequestedAction) -> list[str]:
-        """Return the queues of those `routes` of the contract that can apply to an action."""
-        return [route.queue for route in self._routes if route.matches(requested) is not False]
+    def may_be_routed(self, requested: RequestedAction) -> bool:
+        """Return whether one of the contract's `routes` can apply to an action."""
+        return any(route.matches(requested) is not False for route in self._routes)
 
     @property
     def _default_queue(self) -> str:

@@ -294,7 +294,7 @@ class CompiledPolicy:
             return False
         if not all(requests.get_rule_settings(rule).names_people for rule in judgement.rules):
             return False
-        if not requests.list_routed_queues(RequestedAction.from_subject(subject)):
+        if not requests.may_be_routed(RequestedAction.from_subject(subject)):
             return False
         residues = self._compute_residues(subject, subject.level)
         residue, deciding = residues.enforced_rules or residues.all_rules, {rule.layer for rule in judgement.rules}

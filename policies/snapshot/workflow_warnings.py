@@ -47,11 +47,7 @@ def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fau
     faults: list[Fault] = []
     for name in policy.workflows.names:
         definition = load_definition(policy.workflows.to_json(name), name)
-        for step, message, fix in (
-            *_iter_skippable(policy, definition),
-            *_iter_rerouted(policy, definition),
-            *_iter_unstaffed(policy, desk, definition),
-        ):
+        for step, message, fix in (*_iter_skippable(policy, definition), *_iter_unstaffed(policy, desk, definition)):
             source = read_source(files[step.workflow], texts[files[step.workflow]])
             source.add_fault(("steps", step.name.rpartition(".")[2]), message, fix, at_key=True, severity="warning")
             faults += [fault for fault in source.faults if fault not in faults]
@@ -124,23 +120,6 @@ def _may_allow(policy: CompiledPolicy, subject: Subject) -> bool:
             if missing == ():
                 return False
     return is_allowed
-
-
-def _iter_rerouted(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:
-    """Yield a warning if the `route` of an action's approvals leaves out a queue of the contract's `routes`."""
-    guards: dict[str, list[Step]] = {}
-    for approval in (step for step in definition.steps.values() if step.type == "approval"):
-        for name in find_unlocked_actions(definition.steps, approval.name):
-            guards.setdefault(name, []).append(approval)
-    for name, approvals in guards.items():
-        step, asked = definition.steps[name], {approval.route for approval in approvals}
-        for subject in [] if None in asked else _list_subjects(policy, step, WORKFLOW + step.workflow):
-            queues = policy.requests.list_routed_queues(RequestedAction.from_subject(subject))
-            is_allowed = RANKS[policy.judge(subject).decision] < RANKS["REQUIRE_APPROVAL"]
-            if is_allowed and (left_out := [queue for queue in queues if queue not in asked]):
-                message = f"the contract can route `{step.topic}` to `{left_out[0]}`, but this `route` replaces that"
-                yield approvals[-1], message, f"remove `route`, or add a rule that asks `{left_out[0]}` for those jobs"
-                break
 
 
 def _iter_unstaffed(policy: CompiledPolicy, desk: DeskTerms, definition: Definition) -> Iterator[_Warning]:

@@ -49,7 +49,10 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     approval: str | None = None
     """For an action: the approval step that its intent asks for. The action is ``asked`` until people answer."""
     is_approved: bool = False
-    """For an action: whether people have approved it, which also covers its retries under ``retry``."""
+    """Whether people have approved the step. For an action, that also covers its retries under ``retry``."""
+    has_timed_out: bool = False
+    is_unclear: bool = False
+    """For a condition: whether its expressions have not chosen a branch."""
     may_still_run: bool = False
     """For an action: its last attempt was submitted and may still run, even if the run no longer waits for it."""
     approval_waived: bool = False

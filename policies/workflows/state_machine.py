@@ -187,7 +187,7 @@ class RunStateMachine(StepScheduler):
         approval_state.requesting_action = None
         self._record(approval.name, to_step_event(outcome), reason)
         if outcome == "expired" and approval.on_timeout == "continue":
-            state.approval = None
+            state.approval, approval_state.is_approved, approval_state.has_timed_out = None, False, True
             self._retry_action(step, state)
         elif outcome == "expired":
             self._on_timeout(step, approval.on_timeout, reason, asked=True)

@@ -215,6 +215,10 @@ class StepScheduler(RunQueries):
         state.phase, state.attempt = "running", state.attempt + 1
         self._record(step.name, "started")
         branch = None if self._is_dry_run else self.select_branch(step)
+        state.is_unclear = branch is None
+        approval_branches = {one.next: one for one in step.branches if self._is_approval_branch(one)}
+        if state.is_unclear and len(approval_branches) == 1 and not self._is_dry_run:
+            (branch,) = approval_branches.values()
         if branch is not None:
             self._take_branch(step, state, branch)
             return
@@ -237,7 +241,7 @@ class StepScheduler(RunQueries):
         return self.definition.steps[branch.next].type == "approval"
 
     def select_branch(self, step: Step) -> Branch | None:
-        """Return the branch to take; None when people must decide."""
+        """Return the branch that a condition's expressions choose; None if they are unclear."""
         names = self._resolve_names(self.run, step)
         matching, unclear = [], False
         for branch in step.branches:
@@ -256,8 +260,7 @@ class StepScheduler(RunQueries):
             matching = [branch for branch in step.branches if branch.when is None]
             if matching:
                 return matching[0]
-        approval_branches = {branch.next: branch for branch in step.branches if self._is_approval_branch(branch)}
-        return next(iter(approval_branches.values())) if len(approval_branches) == 1 else None
+        return None
 
     def _take_branch(self, step: Step, state: StepState, branch: Branch) -> None:
         """Continue with a branch. If it leads to an approval without ``next``, the condition waits for the answer."""
@@ -320,6 +323,7 @@ class StepScheduler(RunQueries):
     def on_approved(self, step: Step, choice: str | None) -> None:
         """Handle the approval of a step's request. For a condition, people may have chosen the branch."""
         state = self.run.steps[step.name]
+        state.is_approved |= step.type in ASKING_TYPES
         self._record(step.name, "approved")
         has_one_option = len(step.branches) == 1
         chosen = next((branch for branch in step.branches if has_one_option or branch.name == choice), None)
@@ -356,6 +360,7 @@ class StepScheduler(RunQueries):
 
     def _on_timeout(self, step: Step, on_timeout: StepTimeout | None, reason: str, *, asked: bool) -> None:
         """Handle a step's timeout or, with ``asked``, the expiry of its request after all escalations."""
+        self.run.steps[step.name].has_timed_out = True
         if on_timeout == "continue":
             self._complete_step(step)
         elif asked:

@@ -185,6 +185,8 @@ def _check_constraints(ctx: DeskContext, verdict: Verdict, request: ApprovalRequ
             "bad_constraints",
             "this step is no job, so nothing would enforce a limit; approve it as it is, or deny it",
         )
+    if "max_amount_usd" in requested and (paying := [one.step for one in request.unlocks if one.has_amount]):
+        return "bad_constraints", f"this limit would not bind the later step `{paying[0]}`; approve as it is, or deny"
     if looser:
         names = ", ".join(f"`{name}`" for name in looser)
         return "looser", f"{names} would allow more than the policy does; a verdict may only allow less"

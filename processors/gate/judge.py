@@ -2,7 +2,7 @@
 
 The policy's own judgement is adjusted for four things that no rule sees:
 
-- The submitter can ask for an approval.
+- The submitter can ask for an approval, and a workflow's earlier approval must have come from the job's own queues.
 - Earlier approvals of the same job keep their constraints.
 - A reviewer's denial of an identical call stands (`identical_calls.py`).
 - A job whose parents cannot be found is denied, because nobody knows what binds it (`earlier_agents.py`).
@@ -16,10 +16,10 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.people.requests import make_ask_rule
+from sluicegate.policies.people.requests import RequestedAction, make_ask_rule
 from sluicegate.policies.rules.constraints import ConstraintError
-from sluicegate.policies.rules.evaluate import RANKS, Judgement
-from sluicegate.policies.snapshot.compile import MODE_LAYER
+from sluicegate.policies.rules.evaluate import RANKS, Judgement, Subject, join_reasons
+from sluicegate.policies.snapshot.compile import MODE_LAYER, CompiledPolicy
 from sluicegate.processors.gate import identical_calls
 from sluicegate.processors.gate.facts import (
     ComputedFacts,
@@ -28,6 +28,7 @@ from sluicegate.processors.gate.facts import (
 )
 from sluicegate.processors.gate.requests import (
     ASK_LAYER,
+    EARLIER_ASK_LAYER,
 )
 from sluicegate.processors.gate.state import (
     GateContext,
@@ -44,6 +45,9 @@ from sluicegate.schemas.ids import WORKFLOW
 
 ASKED_BY_AGENT: Final = "The agent asked for a person's approval"
 UNKNOWN_PARENT: Final = RuleRef(layer="gate", id="unknown-parent", content_hash="", decision="DENY")
+_UNASKED_QUEUE: Final = make_ask_rule(
+    EARLIER_ASK_LAYER, "other-queue", "The contract routes this job to people who have not approved it yet", ""
+)
 
 
 class Ruling(NamedTuple):
@@ -78,6 +82,7 @@ def judge(
     judgement = policy.judge(computed.subject)
     if as_enforced:
         judgement = judgement.observed or judgement
+    judgement = add_unasked_queues(policy, intent, computed.subject, judgement)
     judgement, rules = add_requested_approval(intent, judgement)
     judgement, rules = _merge_approved_constraints(ctx, job, judgement, rules)
     judgement, rules = _apply_earlier_jobs(ctx, intent, job, judgement, rules)
@@ -92,6 +97,18 @@ def is_only_observed(judgement: Judgement) -> bool:
     """Return whether rules in observe mode would hold or deny a job where the enforced rules do not."""
     observed = judgement.observed or judgement
     return RANKS[observed.decision] > max(RANKS[judgement.decision], RANKS["ALLOW_WITH_CONSTRAINTS"])
+
+
+def add_unasked_queues(policy: CompiledPolicy, intent: Intent, subject: Subject, judgement: Judgement) -> Judgement:
+    """Hold a workflow's job if the contract routes it to a queue that has not given the approval before it."""
+    earlier = intent.earlier_approval
+    if earlier is None or judgement.decision == "DENY" or not intent.agent_id.startswith(WORKFLOW):
+        return judgement
+    needed = policy.requests.list_named_queues(policy.get_action(intent.topic), RequestedAction.from_subject(subject))
+    if needed.issubset(earlier.queues):
+        return judgement
+    rules = (*(judgement.rules if judgement.decision == "REQUIRE_APPROVAL" else ()), _UNASKED_QUEUE)
+    return replace(judgement, decision="REQUIRE_APPROVAL", rules=rules, reason=join_reasons(rules))
 
 
 def add_requested_approval(intent: Intent, judgement: Judgement) -> tuple[Judgement, list[RuleRef]]:

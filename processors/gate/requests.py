@@ -27,6 +27,8 @@ REVIEW_SEC: Final = 24 * 3600
 """How long people have to review a job that ran during emergency access."""
 ASK_LAYER: Final = "ask"
 """The layer of the rule that stands for an approval that the submitter asked for."""
+EARLIER_ASK_LAYER: Final = "ask:earlier"
+"""The layer of the rule that asks the people whom an earlier approval of a workflow has left out."""
 GATE_LAYER: Final = "gate"
 """The layer of the gate's own rules, for cases that no policy rule covers."""
 
@@ -133,7 +135,8 @@ def resolve_terms(
     A timeout never approves a request that the submitter asked for, because the submitter can shorten the deadline. Nor
     does it approve a request under one of the gate's own rules.
     """
-    can_auto_approve = all_evaluated and intent.ask is None and all(rule.layer != GATE_LAYER for rule in rules)
+    needs_person = any(rule.layer in (GATE_LAYER, EARLIER_ASK_LAYER) for rule in rules)
+    can_auto_approve = all_evaluated and intent.ask is None and not needs_person
     terms = policy.requests.resolve_settings(
         rules,
         policy.get_action(intent.topic),
@@ -154,7 +157,9 @@ def get_workflow_ask(intent: Intent, rules: list[RuleRef]) -> Ask | None:
 def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
     """Return the submitter's own terms for an approval that it asked for. Those of a workflow count as policy."""
     by_policy = intent.agent_id.startswith(WORKFLOW)
-    return {} if intent.ask is None else {ASK_LAYER: settings_from_ask(intent.ask, by_policy=by_policy)}
+    earlier = intent.earlier_approval and Ask(reason="", approvals=intent.earlier_approval.approvals)
+    asks = {ASK_LAYER: intent.ask, EARLIER_ASK_LAYER: earlier}
+    return {layer: settings_from_ask(ask, by_policy=by_policy) for layer, ask in asks.items() if ask is not None}
 
 
 def _to_request_subject(intent: Intent, job: JobEntry) -> RequestedAction:

@@ -29,7 +29,7 @@ from sluicegate.policies.snapshot.subject import (
     merge_tags,
 )
 from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
-from sluicegate.processors.gate.judge import UNKNOWN_PARENT, add_requested_approval
+from sluicegate.processors.gate.judge import UNKNOWN_PARENT, add_requested_approval, add_unasked_queues
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
 from sluicegate.schemas.end_users import get_user
@@ -180,7 +180,9 @@ def _policy_gives_decision(
         return decision.decision == "DENY" and may_have_conversation and intent.ask is None
     if has_unknown_parent(decision):
         return decision.decision == "DENY" and bool(intent.parents or intent.ancestors)
-    judgement, rules = add_requested_approval(intent, policy.judge(subject))
+    judgement, rules = add_requested_approval(
+        intent, add_unasked_queues(policy, intent, subject, policy.judge(subject))
+    )
     expected = judgement.decision
     if expected == "ALLOW" and decision.constraints != "{}":  # An earlier approval has added its constraints.
         expected = "ALLOW_WITH_CONSTRAINTS"

@@ -153,10 +153,10 @@ class RecordedAnswers(RecordedReading):
         return machine
 
     def find_branch(self, step: Step) -> Branch | None:
-        """Return the branch that a condition took; None if people were asked."""
+        """Return the branch that a condition took; None if it was unclear."""
         self.used_recorded = True
         for event in self._iter_events(ev.StepChanged):
-            if event.step == step.name and event.branch:
+            if event.step == step.name and event.branch and not event.is_unclear:
                 return next((branch for branch in step.branches if branch.name == event.branch), None)
         return None
 
@@ -181,7 +181,7 @@ class RecordedAnswers(RecordedReading):
         self.used_recorded = True
         if recorded is None:
             return effects.list_unlocked(now, step, ask, carrier_id)
-        # `add_void_approvals` adds entries about the job itself, and needs no content for them.
+        # `add_owed_approvals` adds entries about the job itself, and needs no content for them.
         return [one for one in recorded.unlocks if now.run.steps[one.step].phase == "waiting"]
 
     def _get_shown_payload(

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError, Step
-from sluicegate.policies.people.requests import make_ask_rule
+from sluicegate.policies.people.requests import AMOUNT, make_ask_rule
 from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
 from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
@@ -35,6 +35,7 @@ from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     Ancestor,
     Ask,
+    Closed,
     DenialChange,
     IdenticalCall,
     Intent,
@@ -103,12 +104,8 @@ def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> Non
 
 def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent) -> None:
     step = loaded.definition.steps.get(change.step)
-    if (
-        step is not None
-        and (change.kind, step.on_timeout) == ("timed_out", "continue")
-        and not loaded.is_silence_enough
-    ):
-        unlocks.mark_unanswered(loaded, step)
+    if step is not None and (change.kind, step.on_timeout) == ("timed_out", "continue") and not step.topic:
+        loaded.run.steps[step.name].is_approved = loaded.is_silence_enough
     is_action = step is not None and step.topic
     has_own_request = (
         change.kind == "requested" and step is not None and loaded.run.steps[change.step].requesting_action is None
@@ -124,6 +121,7 @@ def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent
         request_id=loaded.request_id(change.step, change.attempt) if has_own_request and not is_action else None,
         reason=change.reason,
         branch=change.branch,
+        is_unclear=step is not None and loaded.run.steps[step.name].is_unclear,
     )
 
 
@@ -179,9 +177,10 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
-    earlier, active = unlocks.list_approvals(loaded, act.step), ctx.control.state.active
+    earlier, active = loaded.guards.list_given(step) or loaded.guards.list_owed(step), ctx.control.state.active
     intent.has_waited = bool(earlier) or (active is not None and active.appended_at_ms > loaded.start.at_ms)
-    intent.ask = unlocks.add_void_approvals(loaded, step, approval, intent.ask)
+    intent.ask = unlocks.add_owed_approvals(loaded, step, intent.ask)
+    intent.earlier_approval = unlocks.describe_earlier_approval(loaded, step, intent.ask)
     if loaded.has_lost_records:  # it might undo a run that has completed, or take a second branch
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
         intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")
@@ -258,6 +257,7 @@ def list_unlocked(loaded: LoadedRun, step: Step, ask: Ask, carrier_id: str) -> l
     for action in waiting:
         payload = loaded.values.predict_payload(run, action)
         unlocked.append(describe_unlocked(policy, ask, action, payload))
+        unlocked[-1].has_amount = AMOUNT in policy.get_action(action.topic).facts
         if payload is not None:
             unlocked[-1].call_hash = compute_call_hash(
                 loaded.ctx, loaded.start.agent_id, action.topic, msgspec.json.decode(_to_json(payload))
@@ -364,15 +364,15 @@ def _request_approval(loaded: LoadedRun, machine: RunStateMachine, ask: OpenRequ
     send_request(ctx, request)
 
 
-def report_denial(loaded: LoadedRun, step: str, event: Resolution) -> None:
-    """Let the denial of a run's own request stand against its calls, and end the permits of the run's conversation."""
+def report_denial(loaded: LoadedRun, step: str, event: Resolution | Closed) -> None:
+    """Let a step's denial stand against the calls that it unlocks, and end the permits of the run's conversation."""
     ancestors = _get_chain(loaded, None).ancestors
     denied = IdenticalCall(
-        request_id=event.request_id,
+        request_id=event.request_id or "",
         job_id=event.job_id,
         at_ms=loaded.ctx.at_ms,
         outcome="denied",
-        by=get_decider(event),
+        by=event.by if isinstance(event, Closed) else get_decider(event),
     )
     for call_hash in unlocks.list_call_hashes(loaded, step) or [""]:
         change = DenialChange(starter=ancestors[0], call_hash=call_hash, denied=denied)

@@ -11,11 +11,13 @@ A job's id is made of the run id, the step and the attempt:
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Any, Final
 
 import msgspec
 
 from sluicegate.policies.documents.definition import Definition, ExpressionError, ValueAbsentError, ValueLostError
+from sluicegate.policies.workflows.guards import Guards
 from sluicegate.policies.workflows.library import load_definition
 from sluicegate.policies.workflows.results import RunValues
 from sluicegate.policies.workflows.run import Run
@@ -95,6 +97,11 @@ class LoadedRun:
         """Whether the run was open when the log lost records. It may then have gone further than its state says."""
         loss = self.ctx.control.state.loss
         return loss is not None and self.start.at_ms < loss.appended_at_ms
+
+    @cached_property
+    def guards(self) -> Guards:
+        """Says which approvals the run's actions have, and which they owe."""
+        return Guards(self.definition, self.run)
 
     def save(self) -> None:
         """Write the state of the run."""

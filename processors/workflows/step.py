@@ -52,7 +52,7 @@ from sluicegate.processors.workflows.state import (
     open_json,
     result_name,
 )
-from sluicegate.processors.workflows.unlocks import unlocks_name
+from sluicegate.processors.workflows.unlocks import list_call_hashes, unlocks_name, update_queues
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.events import (
     Ancestor,
@@ -365,6 +365,13 @@ def _on_decision(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt
     return True
 
 
+def _on_granted(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Granted) -> bool:
+    state = loaded.run.steps[name]
+    if state.approval is not None and event.queue is not None:
+        update_queues(loaded, state.approval, [event.queue], {})
+    return machine.granted(name, attempt)
+
+
 def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Result) -> bool:
     """Keep the result for later steps, unless the run no longer waits for it."""
     ctx, entry_name = loaded.ctx, result_name(name)
@@ -394,6 +401,9 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
         return False
     if event.outcome == "unknown":
         machine.lost(name, attempt)
+    approval, is_by_person = loaded.run.steps[name].approval, (event.by or "").startswith("person/")
+    if event.outcome == "denied" and is_by_person and approval is not None and list_call_hashes(loaded, approval):
+        report_denial(loaded, approval, event)
     loaded.is_silence_enough = event.is_silence_enough
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
     can_retry = event.outcome in ("failed", "lapsed") and _is_repeat_safe(loaded, name)
@@ -416,7 +426,7 @@ def _is_repeat_safe(loaded: LoadedRun, name: str) -> bool:
 
 _REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, str, int, Any], bool]]] = {
     Decision: _on_decision,
-    Granted: lambda machine, _loaded, name, attempt, _event: machine.granted(name, attempt),
+    Granted: _on_granted,
     AttemptEnded: lambda machine, _loaded, name, attempt, _event: machine.lost(name, attempt),
     Closed: _on_closed,
     Refused: _on_refused,
@@ -455,6 +465,8 @@ def on_resolution(ctx: RunContext, event: Resolution) -> None:
         outcome, reason = "failed", ERASED_REASON
     if outcome == "denied":
         report_denial(loaded, step_attempt[0], event)
+    if event.renamed:
+        update_queues(loaded, step_attempt[0], [], event.renamed)
     loaded.is_silence_enough = event.is_silence_enough
     if not machine.resolved(*step_attempt, outcome, reason, event.choice):
         ctx.note("resolution", "no longer needed")

@@ -1,39 +1,34 @@
-"""Tie an approval to the later actions that it unlocks. Pure.
+"""Tie a run's approvals to the later actions that they unlock. Pure.
 
-An approval directly before an action is a request about that job, so the gate applies all its rules to it. If other
-steps come between the two, the gate never sees the approval. So the run remembers what was asked for each action:
+An approval directly before an action is a request about that job. If other steps come between the two, the run has to
+predict whom the action will need. That prediction only saves questions, and nothing relies on it. The action's intent
+says what has really happened, and the gate compares that with the real job each time that it judges the job:
 
-    people deny the approval                         the denial stands against the action's call
-    a new policy changes its routes or its rates     the action asks again
-    the run continues although nobody has answered   the action asks again, unless silence may approve it
+    Intent.ask                the approvals that the run has gone past without an answer (`guards.py`)
+    Intent.earlier_approval   the queues that have approved; the gate asks again if the job is routed to another
 
 Rules need no such care, because the gate applies them to the action itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from sluicegate.policies.documents.definition import Step
+from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.policies.snapshot.workflow_approvers import build_ask, describe_unlocked
-from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.processors.workflows.state import LoadedRun
-from sluicegate.schemas.events import Ask, UnlockedAction
+from sluicegate.schemas.events import Ask, EarlierApproval, UnlockedAction
+from sluicegate.schemas.queue_renames import rename_queues
 
 
-class _Unlock(msgspec.Struct):
-    """What was asked of one approval about one action. ``routes`` are as in `RequestPolicy.list_routes`."""
+class _Asked(msgspec.Struct):
+    """The queues that an approval has asked, and the calls that it unlocks, as far as their payloads were known."""
 
-    call_hash: str
-    routes: list[tuple[str, str]]
-    listed_queues: list[str]
-    is_unanswered: bool = False
-
-
-class _Unlocks(msgspec.Struct):
-    by_action: dict[str, _Unlock]
+    queues: list[str] = []
+    call_hashes: list[str] = []
 
 
 def unlocks_name(approval: str) -> str:
@@ -41,87 +36,65 @@ def unlocks_name(approval: str) -> str:
     return f"unlocks/{approval}"
 
 
-def _load(loaded: LoadedRun, approval: str) -> dict[str, _Unlock]:
-    stored = loaded.ctx.get(unlocks_name(approval), _Unlocks)
-    return {} if stored is None else stored.by_action
+def _load(loaded: LoadedRun, approval: str) -> _Asked:
+    return loaded.ctx.get(unlocks_name(approval), _Asked) or _Asked()
 
 
-def _list_routes(loaded: LoadedRun, approval: Step, action: str) -> list[tuple[str, str]]:
-    policy, topic = loaded.ctx.control.policy, loaded.definition.steps[action].topic
-    return [] if approval.route else policy.requests.list_routes(topic, policy.get_action(topic))
+def remember_unlocks(loaded: LoadedRun, approval: Step, actions: list[UnlockedAction]) -> None:
+    """Remember whom an approval's request has asked, and about which calls."""
+    if approval.type == "approval":
+        queues = {queue for one in actions for queue in (one.queue, *list_named_groups(one.thresholds))}
+        call_hashes = {one.call_hash for one in actions} - {""}
+        loaded.ctx.put(unlocks_name(approval.name), _Asked(sorted(queues), sorted(call_hashes)))
 
 
-def remember_unlocks(loaded: LoadedRun, approval: Step, actions: Iterable[UnlockedAction]) -> None:
-    """Remember the actions that an approval's request has named, and the routes that have chosen its people."""
-    unlocks = {}
-    for action in actions if approval.type == "approval" else ():
-        routes = _list_routes(loaded, approval, action.step)
-        listed = [queue for _, queue in routes if queue in loaded.ctx.control.policy.desk.queues]
-        unlocks[action.step] = _Unlock(action.call_hash, routes, listed)
-    if unlocks or _load(loaded, approval.name):  # a run that is retried asks again
-        loaded.ctx.put(unlocks_name(approval.name), _Unlocks(unlocks))
+def update_queues(loaded: LoadedRun, approval: str, added: Iterable[str], renamed: Mapping[str, str]) -> None:
+    """Add the queue of the job that has carried an approval, or follow the queues that were renamed meanwhile."""
+    if (asked := loaded.ctx.get(unlocks_name(approval), _Asked)) is not None:
+        asked.queues = sorted({*rename_queues(asked.queues, renamed), *added})
+        loaded.ctx.put(unlocks_name(approval), asked)
 
 
 def list_call_hashes(loaded: LoadedRun, approval: str) -> list[str]:
     """Return the calls that an approval would have unlocked, as far as their payloads were known."""
-    return sorted({unlock.call_hash for unlock in _load(loaded, approval).values()} - {""})
+    return _load(loaded, approval).call_hashes
 
 
-def mark_unanswered(loaded: LoadedRun, timed_out: Step) -> None:
-    """Let the actions of an approval ask again, because the run continues without it or without a step around it."""
-    steps = loaded.definition.steps
-    for name, approval in steps.items():
-        is_open = name == timed_out.name or loaded.run.steps[name].outcome != "done"
-        if approval.type != "approval" or not is_open or timed_out.name not in _iter_around(loaded, approval):
-            continue
-        # An approval that was never reached has no entry yet, and one that a job has carried does not list that job.
-        unlocks = {action: _Unlock("", [], [], is_unanswered=True) for action in find_unlocked_actions(steps, name)}
-        loaded.ctx.put(unlocks_name(name), _Unlocks(unlocks))
+def describe_earlier_approval(loaded: LoadedRun, action: Step, ask: Ask | None) -> EarlierApproval | None:
+    """Return the queues that have approved an action, or that its ``ask`` names.
+
+    Return None if the action needs no approval, or asks its own queues anyway. A `compensate` step has the approvals of
+    the action that it undoes.
+    """
+    guarded = action if action.undoes is None else loaded.definition.steps[action.undoes]
+    given = loaded.guards.list_given(guarded)
+    queues = {queue for one in given for queue in _load(loaded, one.name).queues}
+    if ask is not None and ask.route is not None:
+        queues.add(ask.route)
+    elif ask is not None or not (given or loaded.guards.list_owed(guarded)):
+        return None
+    approvals = max((one.approvals for one in given if not one.route), default=1)
+    return EarlierApproval(queues=sorted(queues), approvals=approvals)
 
 
-def _iter_around(loaded: LoadedRun, step: Step) -> Iterator[str]:
-    yield step.name
-    if step.parent is not None:
-        yield from _iter_around(loaded, loaded.definition.steps[step.parent])
-
-
-def list_approvals(loaded: LoadedRun, action: str) -> list[Step]:
-    """Return the approvals that were asked about an action."""
-    approvals = (step for step in loaded.definition.steps.values() if step.type == "approval")
-    return [step for step in approvals if action in _load(loaded, step.name)]
-
-
-def add_void_approvals(loaded: LoadedRun, action: Step, carried: Step | None, ask: Ask | None) -> Ask | None:
+def add_owed_approvals(loaded: LoadedRun, action: Step, ask: Ask | None) -> Ask | None:
     """Return what an action must ask, given the ``ask`` of the approval that it carries anyway, if there is one.
 
-    A job has one request, so that request gets the people of every earlier approval that no longer covers the job.
+    A job has one request, so that request gets the people of every approval that the action owes.
     """
-    earlier = (one for one in list_approvals(loaded, action.name) if one != carried)
-    void = [one for one in earlier if not _still_covers(loaded, one, action.name)]
-    if not void:
+    if action.undoes is not None or not (owed := loaded.guards.list_owed(action)):
         return ask
-    ask = ask or build_ask(loaded.definition, void.pop())
+    ask = ask or build_ask(loaded.definition, owed.pop())
+    ask.reason = ask.reason or "no branch clearly matches"
     by_route = {ask.route: ask}
-    for approval in void:
+    for approval in owed:
         if (same := by_route.get(approval.route)) is None:
             by_route[approval.route] = build_ask(loaded.definition, approval)
-        elif _load(loaded, approval.name)[action.name].is_unanswered and not approval.allows_same_person:
-            same.approvals += approval.approvals
+        elif loaded.run.steps[approval.name].outcome in (None, "skipped") or approval.allows_same_person:
+            same.approvals = max(same.approvals, approval.approvals)  # only one branch would have been taken
         else:
-            same.approvals = max(same.approvals, approval.approvals)
+            same.approvals += approval.approvals
     for other in by_route.values():
         if other is not ask:
             ask.unlocks = [*ask.unlocks, describe_unlocked(loaded.ctx.control.policy, other, action, None)]
     return ask
-
-
-def _still_covers(loaded: LoadedRun, approval: Step, action: str) -> bool:
-    """Return whether one of `list_approvals` was answered, and the action's routes have at most been renamed since."""
-    asked, routes = _load(loaded, approval.name)[action], _list_routes(loaded, approval, action)
-    if asked.is_unanswered or len(routes) != len(asked.routes):
-        return False
-    renamed = set(asked.listed_queues).difference(loaded.ctx.control.policy.desk.queues)
-    return all(
-        condition == old_condition and old_queue in (queue, *renamed)
-        for (condition, queue), (old_condition, old_queue) in zip(routes, asked.routes, strict=True)
-    )

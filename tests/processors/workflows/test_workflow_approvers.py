@@ -41,8 +41,8 @@ BY_MANAGER: Final = APPROVAL | {"route": "managers"}
         ([APPROVAL, NOTE, APPROVAL, PAYMENT], 50_000, ["carl"]),
         ([APPROVAL, WAIT, {"type": "subworkflow", "workflow": "inner"}], 50_000, ["tess"]),
         ([APPROVAL | {"approvals": 2}, WAIT, PAYMENT], 50_000, ["tess", "tom"]),
-        ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["bea"]),
-        ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["bea"]),
+        ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["tess", "tom", "bea"]),
+        ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["tess", "tom", "bea"]),
         ([UNCLEAR, PAYMENT], 50_000, ["tess"]),
     ],
 )
@@ -118,24 +118,6 @@ def test_policy_check_warns(steps: list[Json], rules: list[Any], expected: str |
     """It finds an approval that an agent can skip, and one that the reviewers cannot give."""
     warnings = list_warnings(to_files({"flow": flow(*steps), "rules": rules}))
     assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings
-
-
-@pytest.mark.parametrize(
-    ("approvals", "rules", "count"),
-    [
-        ([BY_MANAGER], [], 1),
-        ([BY_MANAGER, APPROVAL], [], 0),
-        ([APPROVAL | {"route": "treasury"}], [], 0),
-        ([BY_MANAGER], [ask("large", {"amount_usd_above": 10_000})], 0),
-    ],
-)
-def test_policy_check_warns_if_a_route_replaces_the_treasury(
-    approvals: list[Json], rules: list[Any], count: int
-) -> None:
-    """The contract sends large payments to the treasury."""
-    steps = flow(*approvals, PAYMENT | {"allow_direct": True})
-    warnings = list_warnings(to_files({"flow": steps, "rules": [*rules, ALLOW], "contract": ROUTES}))
-    assert ["to `treasury`" in warning for warning in warnings] == [True] * count
 
 
 def test_a_route_must_exist() -> None:
