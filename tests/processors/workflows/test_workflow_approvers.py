@@ -41,7 +41,7 @@ BY_MANAGER: Final = APPROVAL | {"route": "managers"}
         ([APPROVAL, NOTE, APPROVAL, PAYMENT], 50_000, ["carl"]),
         ([APPROVAL, WAIT, {"type": "subworkflow", "workflow": "inner"}], 50_000, ["tess"]),
         ([APPROVAL | {"approvals": 2}, WAIT, PAYMENT], 50_000, ["tess", "tom"]),
-        ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["tess", "tom", "bea"]),
+        ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["bea"]),
         ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["tess", "tom", "bea"]),
         ([UNCLEAR, PAYMENT], 50_000, ["tess"]),
     ],
