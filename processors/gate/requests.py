@@ -157,7 +157,7 @@ def get_workflow_ask(intent: Intent, rules: list[RuleRef]) -> Ask | None:
 def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
     """Return the submitter's own terms for an approval that it asked for. Those of a workflow count as policy."""
     by_policy = intent.agent_id.startswith(WORKFLOW)
-    earlier = intent.earlier_approval and Ask(reason="", approvals=intent.earlier_approval.approvals)
+    earlier = Ask(reason="", approvals=intent.earlier_approval.approvals) if intent.earlier_approval else None
     asks = {ASK_LAYER: intent.ask, EARLIER_ASK_LAYER: earlier}
     return {layer: settings_from_ask(ask, by_policy=by_policy) for layer, ask in asks.items() if ask is not None}
 
