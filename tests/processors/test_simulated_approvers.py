@@ -13,6 +13,7 @@ from sluicegate.processors.gate import state
 from tests.support.simulation.approvers import simulate_office
 
 SEEDS_PER_TEST: Final = 100
+ESCALATED_REPEAT_SEED: Final = 5_316
 _MATCHES: Final = requests._Route.matches
 OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("doubt never lowers", compiling, "iter_unclaimed", lambda *_, **__: ()),
@@ -26,7 +27,7 @@ OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(6), ESCALATED_REPEAT_SEED])
 def test_the_rules_hold(seed: int) -> None:
     """`verify` and the proof checker accept everything that has happened."""
     simulate_office(seed).check_evidence()

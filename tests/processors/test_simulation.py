@@ -20,12 +20,13 @@ from tests.support.simulation.run import Simulation, check_seed, choose_setup, s
 
 QUICK_SEEDS: Final = 12
 RETRY_AFTER_LAST_USE_SEED: Final = 6_711
+OPENED_AFTER_ERASURE_SEED: Final = 3_421
 CAMPAIGN_SEEDS: Final = 10_000
 SEEDS_PER_TEST: Final = 100
 SEEDS_PER_BUG_MAX: Final = 1_000
 
 
-@pytest.mark.parametrize("seed", [*range(QUICK_SEEDS), RETRY_AFTER_LAST_USE_SEED])
+@pytest.mark.parametrize("seed", [*range(QUICK_SEEDS), RETRY_AFTER_LAST_USE_SEED, OPENED_AFTER_ERASURE_SEED])
 def test_the_invariants_hold(seed: int) -> None:
     """Nothing runs without a grant, everything ends, nobody approves their own job, and agents are told the truth."""
     check_seed(seed)

@@ -127,9 +127,17 @@ class Office:
         amount_usd = self.payments[grant.job_id].amount_usd
         _require(amount_usd is not None and amount_usd < 1_000, "doubt never lowers the bar")
 
+    def _is_escalated_repeat(self, job_id: str) -> bool:
+        """Silence must not approve what a person has denied, so such a request goes to the board at its deadline."""
+        request, moves = self.world.request(job_id), self.world.events("approval.events", ev.RequestEscalated)
+        is_overdue = any(move.job_id == job_id and move.at_ms >= request.expires_at_ms for move in moves)
+        return is_overdue and any(call.outcome == "denied" for call in request.identical_calls)
+
     def _check_approvers(self, job_id: str) -> None:
         payment, verdicts = self.payments[job_id], self.world.events("approval.events", ev.VerdictAccepted)
         approvers = {one.approver_id for one in verdicts if one.job_id == job_id and one.verdict == "approve"}
+        if approvers and approvers.issubset(self.teams["board"]) and self._is_escalated_repeat(job_id):
+            return
         _require(approvers.isdisjoint(self.teams["board"]), "a claim makes nobody else eligible")
         for amount_usd in [101, 501, 10_001] if payment.amount_usd is None else [payment.amount_usd]:
             queues = {*[queue for queue, limit in LIMITS if amount_usd > limit][:1], *["clerks"] * payment.is_unsure}

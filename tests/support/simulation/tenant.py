@@ -322,6 +322,7 @@ class SimulatedTenant(World):
 
     def _run_key_service(self) -> None:
         if "keys" not in self.stopped:
+            self.state()  # the real service follows the log, so it sees a request that was opened a moment ago
             requests = [state.request for state in self.requests.open_requests.values() if state.request]
             self._finder.check(requests, str(len(self.keys.erased_at_ms)), self.log.clock_ms)
 
