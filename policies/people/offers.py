@@ -169,6 +169,18 @@ def has_free_claim_slot(terms: DeskTerms, offer: Offer) -> bool:
     return len(offer.claims) < max(1, missing_approvals)
 
 
+def can_decide_alone(
+    terms: DeskTerms, offer: Offer, person: str, acts_for: Iterable[DelegationLike] = (), at_ms: int = 0
+) -> bool:
+    """Return whether one approval of an eligible person ends a request. Only such an approval can have edits."""
+    if offer.votes or (offer.tier == "high" and terms.second_review_rate > 0):
+        return False
+    thresholds = _build_thresholds(terms, offer)
+    absent = [*(delegation.absent for delegation in acts_for), *terms.list_represented(person, at_ms)]
+    member = next(filter(thresholds.is_eligible, (person, *absent)), person)
+    return not thresholds.count_missing([CountedVerdict(member, "approve")])
+
+
 def list_claimable(
     terms: DeskTerms,
     requests: Iterable[OfferT],

@@ -1,4 +1,4 @@
-"""`policy check` warns if one layer lifts a limit that another layer has left to the default."""
+"""`policy check` warns if one file undoes what another file restricts."""
 
 from __future__ import annotations
 
@@ -30,3 +30,11 @@ def test_a_lifted_limit_is_reported(default: str, limits: list[Json], other: Any
     """The warning is at the rule whose limit has no effect."""
     files = to_files({"bundle": {"default": default}, "limits": limits, "other": other})
     assert [fault.file for fault in find_layer_warnings(parse_bundle(files), files)] == ["limits.yaml"] * count
+
+
+@pytest.mark.parametrize(("routing", "count"), [({}, 1), ({"default": "managers"}, 0)])
+def test_audit_samples_without_a_queue_are_reported(routing: Json, count: int) -> None:
+    """Everybody serves a queue that is not listed, so a clerk could read a sample of the treasury's payments."""
+    audit = {"audit": {"sampling": {"rate": 0.1, "strategy": "uniform"}, "routing": routing}}
+    warnings = parse_bundle(to_files({"audit": audit, "limits": [ask("all", route="treasury")]})).warnings
+    assert sum("audit samples" in warning.message for warning in warnings) == count

@@ -15,7 +15,7 @@ import pytest
 
 from sluicegate.cli.audit.report_wording import REVIEW_TEXTS
 from sluicegate.clients.desk.request import VerdictAnswer
-from sluicegate.schemas.events import DutyChanged, Fact, Resolved, VerdictAccepted
+from sluicegate.schemas.events import DutyChanged, Fact, Resolved, Threshold, VerdictAccepted
 from sluicegate.text.safe_text import escape_text
 from sluicegate.web.review import diff
 from sluicegate.web.review.images import SIDE_MAX, parse_image
@@ -126,6 +126,13 @@ def test_a_form_that_the_page_never_offered_is_refused(web_ui: WebUi, form: dict
         400,
         [],
     )
+
+
+@pytest.mark.parametrize(("approvals", "is_offered"), [(1, True), (2, False)])
+def test_edits_are_offered_only_to_somebody_who_decides_alone(web_ui: WebUi, approvals: int, is_offered: bool) -> None:
+    """The desk refuses the edits of the first of two approvers, who would have typed them in vain."""
+    refund(web_ui, 2, editable=["total_usd"], thresholds=[Threshold(layer="rules", rule="large", approve=approvals)])
+    assert ('name="edit.total_usd"' in web_ui.browser("ken").get("/requests/r2").text) == is_offered
 
 
 def test_a_login_with_an_unreadable_address_leads_to_the_queue(web_ui: WebUi) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.clients.desk.request import Request, is_model_sign_off
-from sluicegate.policies.people.offers import can_decide, has_free_claim_slot, list_claimable
+from sluicegate.policies.people.offers import can_decide, can_decide_alone, has_free_claim_slot, list_claimable
 from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.streams.views.reviewers import Delegation
 from sluicegate.web.site.language import _
@@ -74,6 +74,11 @@ class QueueView:
         left_ms = max(0, request.expires_at_ms - self._now_ms)
         total_ms = max(1, request.expires_at_ms - request.created_at_ms)
         return QueueItem(request, self._explain_ineligibility(request), left_ms / 1000, min(1.0, left_ms / total_ms))
+
+    def can_edit(self, request: Request) -> bool:
+        """Return whether the desk would accept this person's edits of a request."""
+        desk, person = self._policy.desk, self._person.id
+        return bool(request.editable) and can_decide_alone(desk, request, person, self._acts_for, self._now_ms)
 
     def _explain_ineligibility(self, request: Request) -> str:
         person = self._person.id

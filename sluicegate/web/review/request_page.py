@@ -190,7 +190,7 @@ def render_request_page(
 
     ``confirmation`` is the sentence of a permit that the person has chosen and not yet confirmed.
     """
-    item = build_queue_view(ctx).build_item(request)
+    queue_view = build_queue_view(ctx)
     similar = find_similar_requests(ctx, request)
     last_decision = next(
         (entry for entry in ctx.app_state.outbox.list_entries(ctx.me.id) if request.request_id in entry.request_ids),
@@ -217,7 +217,8 @@ def render_request_page(
         "request.html",
         status=status,
         request=request,
-        item=item,
+        item=queue_view.build_item(request),
+        can_edit=queue_view.can_edit(request),
         similar_requests=similar,
         split_into_fields=split_into_fields,
         is_partial=ctx.is_partial,
