@@ -55,7 +55,7 @@ NO_PART_OF_JUDGING: Final = {
 }
 """Functions that only validate or describe documents, or serve audits. Other tests cover them."""
 JUDGES: Final = (
-    "test_policies_compiled.py",
+    *("test_policies_claims.py", "test_policies_compiled.py"),
     *("test_policies_evaluate.py", "test_policies_constraints.py", "test_policies_numbers.py", "test_policy_units.py"),
     *("test_text_conditions.py", "test_policies_actions.py", "gate/test_gate_calls.py"),
     *("test_reference_evaluator.py", "test_policies_corpus.py", "test_policies_faults.py"),
