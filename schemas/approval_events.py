@@ -92,6 +92,7 @@ class IdenticalCall(msgspec.Struct, kw_only=True, frozen=True):
     outcome: Annotated[str | None, "how it ended, such as `denied`; null if it waits"] = None
     by: Annotated[str | None, "who denied it"] = None
     reason: Annotated[str | None, "the beginning of their reason"] = None
+    queues: Annotated[list[str], "if its denial stands: the queues that were asked, and must be asked again"] = []
 
 
 class ApprovalRequest(Event, kw_only=True):

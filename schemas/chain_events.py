@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 
 from sluicegate.schemas.approval_events import IdenticalCall
-from sluicegate.schemas.records import AgentId, Ancestor, Event, FreedOutcome, JobId, JobTopic, Level, Parents
+from sluicegate.schemas.records import AgentId, Ancestor, Event, FreedOutcome, JobId, Level, Parents
 
 CallHash = Annotated[str, "the `call_hash` that the job would have if the earlier agent had submitted it"]
 QuestionSeq = Annotated[int, "seq of the journal event with which the question was asked"]
@@ -62,9 +62,9 @@ class DenialChange(msgspec.Struct, kw_only=True):
 
 
 class FreedJob(msgspec.Struct, kw_only=True):
-    """How a workflow's job has ended that a promotion of an earlier agent would free."""
+    """What has become of a workflow's job that a promotion of an earlier agent would free."""
 
-    topic: JobTopic
+    domain: Annotated[str, "the job's autonomy domain; empty for the default one"]
     level: Annotated[int, "the level of that agent at which the job would not have waited"]
     outcome: FreedOutcome
 

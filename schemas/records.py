@@ -143,8 +143,8 @@ Level = Annotated[int, "autonomy level of the agent; null where the policy has n
 ModelId = Annotated[str, "name of the model that reviews first"]
 OnBehalfOf = Annotated[str, "the person for whom the agent acts"]
 FreedOutcome = Annotated[
-    Literal["objected", "failed", "succeeded", "approved"],
-    "how a job counts for a promotion; `approved` is a success after a person's approval",
+    Literal["objected", "failed", "succeeded", "approved", "found_wrong", "audited_wrong", "audited_correct"],
+    "how a job counts for a promotion; `approved` is a success after an approval, `found_wrong` a later reviewer's no",
 ]
 UserSource = Annotated[
     Literal["agent", "token", "front_end"],
@@ -345,6 +345,7 @@ class UnlockedAction(msgspec.Struct, kw_only=True):
     timeout_sec: Annotated[int | None, "the deadline that the approval or the action's rules set, in seconds"] = None
     counts_working_hours: Annotated[bool, "whether its rules count that deadline in working hours"] = False
     call_hash: Annotated[str, "what identical calls have in common; empty if its payload is not known yet"] = ""
+    exceeds_route: Annotated[bool, "whether it may be too large for a route, so that the default queue counts"] = False
     has_amount: Annotated[bool, "whether it is another job than the request's own, and moves money"] = False
 
 

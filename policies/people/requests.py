@@ -26,6 +26,7 @@ from msgspec.structs import replace
 
 from sluicegate.policies.documents.desk import APPROVALS_MAX, PERMIT_SEC_MAX
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.policies.rules.claims import (
     find_sure_confidence,
     remove_assurance,
@@ -33,7 +34,7 @@ from sluicegate.policies.rules.claims import (
     select_assurance_tests,
 )
 from sluicegate.policies.rules.evaluate import FactValue, Subject, can_all_fail, find_missing_facts
-from sluicegate.policies.rules.facts import FactTest, compile_fact_tests
+from sluicegate.policies.rules.facts import CONFIDENCE, FactTest, compile_fact_tests
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.queue_renames import rename_queues
@@ -170,12 +171,15 @@ class _Route(msgspec.Struct, frozen=True):
 
     def matches(self, requested: RequestedAction) -> bool | None:
         """Return whether the route applies; None if that depends on a missing fact."""
-        if not self.match.matches(requested.topic, requested.tags):
-            return False
-        if self.agents and not any(glob.matches(requested.agent_id) for glob in self.agents):
+        if not self.covers(requested):
             return False
         missing = find_missing_facts(self.tests, requested.facts)
         return None if missing else missing is not None
+
+    def covers(self, requested: RequestedAction) -> bool:
+        """Return whether the route is about an action's topic, tags and agent. Its facts are not compared."""
+        is_own_agent = not self.agents or any(glob.matches(requested.agent_id) for glob in self.agents)
+        return is_own_agent and self.match.matches(requested.topic, requested.tags)
 
 
 class RequestPolicy:
@@ -237,9 +241,22 @@ class RequestPolicy:
         return [*dict.fromkeys(queues)]
 
     def list_named_queues(self, action: Action, requested: RequestedAction) -> set[str]:
-        """Return the queues with members that the contract chooses for a job, apart from its default queue."""
-        chosen = {queue for queue in self._list_contract_queues(action, requested) if queue}
-        return chosen.intersection(self._listed_queues) - {self._default_queue}
+        """Return the queues with members that the contract chooses for a job, and not merely as its default."""
+        chosen = {queue or self._default_queue for queue in self._list_contract_queues(action, requested)}
+        if not self.exceeds_route(requested):
+            chosen.discard(self._default_queue)
+        return chosen.intersection(self._listed_queues)
+
+    def exceeds_route(self, requested: RequestedAction) -> bool:
+        """Return whether a job may be too large for one of the contract's `routes`, or fails its test of a boolean.
+
+        A contract can list who gets the small jobs, and leave the large ones to its default queue.
+        """
+        tests = (test for route in self._routes if route.covers(requested) for test in route.tests)
+        limits = (test for test in tests if test.operator != "above" and test.fact != CONFIDENCE)
+        return any(
+            test.fact in requested.facts and find_missing_facts([test], requested.facts) != () for test in limits
+        )
 
     def may_be_routed(self, requested: RequestedAction) -> bool:
         """Return whether one of the contract's `routes` can apply to an action."""
@@ -367,27 +384,37 @@ class RequestPolicy:
         highest = max((one.tier for one in unlocks), key=TIERS.index)
         tier = max(highest, own.tier, key=TIERS.index)
         deciding_tier = tier if is_about_job else highest
-        parts = [one for one in unlocks if one.tier == deciding_tier or self._names_people(one)]
+        parts = [one for one in unlocks if one.tier == deciding_tier or self.names_people(one)]
         first = UnlockedAction(step="", queue=own.queue, tier=own.tier, thresholds=own.thresholds)
-        if is_about_job or self._names_people(first):
+        if is_about_job or self.names_people(first):
             parts.insert(0, first)
+        return self._join_people(replace(own, tier=tier), parts, "workflow")
+
+    def add_denying_queues(self, own: RequestSettings, queues: Iterable[str]) -> RequestSettings:
+        """Return the settings of a request that also needs a person of each of these queues, if it is still listed."""
+        asked = {own.queue, *list_named_groups(own.thresholds)}
+        further = [queue for queue in queues if queue in self._listed_queues and queue not in asked]
+        parts = [UnlockedAction(step=queue, queue=queue, tier=own.tier) for queue in (own.queue, *further)]
+        parts[0].thresholds = own.thresholds
+        return self._join_people(own, parts, "denial") if further else own
+
+    def _join_people(self, own: RequestSettings, parts: Sequence[UnlockedAction], layer: str) -> RequestSettings:
         if all(one.queue == parts[0].queue and not one.thresholds for one in parts):
-            return replace(own, queue=parts[0].queue, tier=tier, thresholds=[])
+            return replace(own, queue=parts[0].queue, thresholds=[])
         thresholds: list[Threshold] = []
         for part in parts:
             added = [*part.thresholds]
             if part.queue in self._listed_queues and not any(one.groups for one in added):
                 # The request has several queues now, so "one person of its queue" must name that queue.
                 added.append(
-                    Threshold(
-                        layer="workflow", rule=part.step, groups=[part.queue], is_route=True, allows_same_person=True
-                    )
+                    Threshold(layer=layer, rule=part.step, groups=[part.queue], is_route=True, allows_same_person=True)
                 )
             thresholds += [one for one in added if one not in thresholds]
-        return replace(own, queue=parts[0].queue, tier=tier, thresholds=thresholds)
+        return replace(own, queue=parts[0].queue, thresholds=thresholds)
 
-    def _names_people(self, action: UnlockedAction) -> bool:
-        return {action.queue, *(group for one in action.thresholds for group in one.groups)} != {self._default_queue}
+    def names_people(self, action: UnlockedAction) -> bool:
+        """Return whether the policy has chosen an action's people, and has not merely left it to the default queue."""
+        return action.exceeds_route or {action.queue, *list_named_groups(action.thresholds)} != {self._default_queue}
 
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
         """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""

@@ -119,6 +119,11 @@ class Thresholds:
                 return [*together]
         return []
 
+    def is_needed(self, person: str, approvers: Collection[str]) -> bool:
+        """Return False if requirements are unmet after these approvals, and an eligible person counts for none."""
+        unmet = [threshold for alternatives in self.list_unmet(approvers) for threshold in alternatives]
+        return not unmet or any(self._select([person], threshold) for threshold in unmet)
+
     def split_by_requirement(self, people: Collection[str]) -> list[set[str]]:
         """Return, for each requirement, those of these eligible people who count for it."""
         groups = [{name for one in own for name in self._select(people, one)} for own in self._requirements]

@@ -87,6 +87,7 @@ def describe_unlocked(policy: CompiledPolicy, ask: Ask, step: Step, payload: Any
         thresholds=terms.thresholds,
         timeout_sec=terms.timeout_sec,
         counts_working_hours=terms.counts_working_hours,
+        exceeds_route=policy.requests.exceeds_route(requested),
     )
 
 

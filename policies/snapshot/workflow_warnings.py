@@ -32,6 +32,7 @@ from sluicegate.policies.snapshot.workflow_approvers import (
 from sluicegate.policies.workflows.graph import find_unlocked_actions, iter_possible_runs
 from sluicegate.policies.workflows.library import load_definition
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.records import Ask
 
 _Warning = tuple[Step, str, str]
 """A step, what is wrong with it, and how to fix that."""
@@ -132,6 +133,7 @@ def _iter_unstaffed(policy: CompiledPolicy, desk: DeskTerms, definition: Definit
             yield step, "too few people can give this approval", "add people in reviewers.yaml, or ask for fewer"
         elif not step.allows_same_person:
             separate.append(step.name)
+            yield from _iter_shared_with_action(policy, desk, definition, step, seats[step.name])
     # A parallel step that does not wait for all its steps can succeed without some of their approvals.
     optional = {name for step in steps.values() if step.wait_for < len(step.steps) for name in step.steps}
     for started in iter_possible_runs(steps) if len(separate) > 1 else ():
@@ -140,6 +142,23 @@ def _iter_unstaffed(policy: CompiledPolicy, desk: DeskTerms, definition: Definit
             message = f"the approvals `{'`, `'.join(together)}` need different people, but there are too few"
             yield steps[together[-1]], message, "add people in reviewers.yaml, or write `allow_same_person: true`"
             return
+
+
+def _iter_shared_with_action(
+    policy: CompiledPolicy, desk: DeskTerms, definition: Definition, step: Step, seats: list[set[str]]
+) -> Iterator[_Warning]:
+    """Warn if a step's `route` takes the only people whom one of its actions asks for in another queue."""
+    for name in find_unlocked_actions(definition.steps, step.name) if step.route else ():
+        action = describe_unlocked(policy, Ask(reason=""), definition.steps[name], None)
+        named = {group for one in action.thresholds if not one.allows_same_person for group in one.groups}
+        if policy.requests.names_people(action) and not action.thresholds:
+            named = {action.queue}
+        for queue in sorted(named.intersection(desk.queues) - {step.route}):
+            members = {person.id for person in desk.people if desk.is_in_group(person.id, queue)}
+            if members and count_unfilled([*seats, members]):
+                message = f"this step and the queue `{queue}` of `{name}` need different people, but there are too few"
+                yield step, message, "add people in reviewers.yaml, or write `allow_same_person: true`"
+                return
 
 
 def _list_seats(policy: CompiledPolicy, desk: DeskTerms, definition: Definition, step: Step) -> list[set[str]]:

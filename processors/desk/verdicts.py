@@ -28,6 +28,7 @@ from sluicegate.processors.desk.changes import follow_renames, may_have_run
 from sluicegate.processors.desk.eligibility import Fault, Voter, build_thresholds, check_capacity, resolve_voter
 from sluicegate.processors.desk.resolve import authenticate_person, move_to_next_approvers, note, refuse, resolve
 from sluicegate.processors.desk.run_approvers import record_approval
+from sluicegate.processors.desk.staffing import list_approvers
 from sluicegate.processors.desk.state import (
     DeskContext,
     RequestEntry,
@@ -128,6 +129,7 @@ def _resolve_verdict_voter(
         )
     return (
         check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
+        or _check_needed(ctx, entry, request, voter)
         or _check_batch(verdict, request, duty)
         or _check_sole_editor(ctx, verdict, entry, request, voter, person)
         or _check_sign_off(ctx, request, person)
@@ -135,6 +137,15 @@ def _resolve_verdict_voter(
         or _check_constraints_merge(ctx, verdict, entry, request)
         or voter
     )
+
+
+def _check_needed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, voter: Voter) -> Fault | None:
+    """Refuse an approval that adds nothing to a workflow's step, because it would bar its person from later steps."""
+    if request.separate_step is None or entry.in_second_review or not (approvers := list_approvers(entry)):
+        return None
+    if build_thresholds(ctx, entry, request).is_needed(voter.member, approvers):
+        return None
+    return "already_voted", "your queue has already approved this step; it now waits for the people of another queue"
 
 
 def _check_sign_off(ctx: DeskContext, request: ApprovalRequest, person: str) -> Fault | None:

@@ -32,13 +32,14 @@ from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.probe_draws import draw_probe
 from sluicegate.processors.gate.requests import build_job_request
-from sluicegate.processors.gate.state import GateContext, JobEntry, Sample, load_job, save_job
+from sluicegate.processors.gate.state import GateContext, JobEntry, LaterReview, Sample, load_job, save_job
 from sluicegate.schemas.events import (
     FINDINGS,
     AuditDrawn,
     CorrectionForwarded,
     Finding,
     FindingKind,
+    FreedOutcome,
     IncidentRecorded,
     Intent,
     JobOutcome,
@@ -71,6 +72,8 @@ class PendingAudit(msgspec.Struct, kw_only=True, omit_defaults=True):
     permit_ids: list[str] = []
     """The permits that the job ran under, and the permit that its approval may have given."""
     permitted_scopes: list[str] = []
+    starters: LaterReview | None = None
+    """For a workflow's job: the agents for whose promotion the finding counts too."""
 
 
 class _KeptFinding(msgspec.Struct, kw_only=True):
@@ -168,6 +171,7 @@ def draw_audit(
             version=version,
             permit_ids=[*job.approval.permit_ids, *filter(None, [job.approval.request_id])],
             permitted_scopes=job.approval.permitted_scopes,
+            starters=job.review if job.review.freed_for else None,
         )
         ctx.put(_entry_name(job.review.audit_id), sample)
         _request_audit(ctx, intent, job, job.sample, event, result)
@@ -295,6 +299,9 @@ def _record_finding(
     if is_reliable:
         kept.counted_at = trust.get_level_marker(ctx, sample.domain)[0], sample.version
         trust.on_finding(ctx, sample.domain, finding, sample.scored, (sample.level_changes, sample.version))
+        if sample.starters is not None:
+            outcome: FreedOutcome = "audited_correct" if finding.finding == "correct" else "audited_wrong"
+            trust.tell_starters(ctx, sample.job_id, sample.starters, outcome)
     if finding.finding != "correct":
         end_permits(ctx, sample.permit_ids, "found_wrong", by=finding.by, job_id=sample.job_id)
         distrust_scopes(ctx, sample.permitted_scopes, "found_wrong", sample.job_id, finding.by)
@@ -308,6 +315,7 @@ def _record_finding(
 def record_wrong_job(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count a job that reviewers say should not have run. The caller writes the job's entry."""
     audit_id = job.review.audit_id or ""
+    trust.tell_starters(ctx, job_id, job.review, "found_wrong")
     if (sample := ctx.get(_entry_name(audit_id), PendingAudit)) is not None:
         trust.record_event(ctx, "found_wrong", sample.scored, sample.domain, job_id)
         ctx.put(_entry_name(audit_id), sample)

@@ -48,9 +48,12 @@ _STATUS_TEXTS: Final = {"running": "submitted", "done": "done", "unknown": "perh
 
 
 def wait_for_input(
-    ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading, shares: Sequence[Share] = ()
+    ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading | None, shares: Sequence[Share] = ()
 ) -> PendingJudgement:
-    """Let a job wait, with its reading, for an answer about other agents. The caller asks, and saves the job."""
+    """Let a job wait for an answer about other agents. The caller asks, and saves the job.
+
+    ``reading`` is None if the job is about to be granted, and not about to be judged.
+    """
     seq = ctx.journal(
         Compared,
         **get_submission_ids(intent, job),
@@ -59,12 +62,13 @@ def wait_for_input(
         reading=reading,
         terms_hash=intent.terms_hash,
     ).seq
-    kept = replace(reading, edited=None)  # the job's entry has the edited payload already
+    kept = None if reading is None else replace(reading, edited=None)  # the job's entry has the edited payload
     job.pending = PendingJudgement(reading=kept, policy_digest=ctx.control.policy.snapshot_digest, seq=seq)
     job.phase, job.hold_until_ms = "held", 0
     mark_in_flight(ctx, job)
-    # The next job may be read before this one is judged, and must know that this one writes a script.
-    get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
+    if reading is not None:
+        # The next job may be read before this one is judged, and must know that this one writes a script.
+        get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
     return job.pending
 
 
@@ -73,14 +77,23 @@ def request_comparison(ctx: GateContext, intent: Intent, job: JobEntry, reading:
     shares = list_shares(ctx, intent, reading)
     if reading.action_hash != job.judged.action_hash:
         end_action(ctx, intent, job, "withdrawn")  # a person has edited the job, so it does something else now
-    seq = wait_for_input(ctx, intent, job, reading, shares).seq
     job.judged.action_hash = reading.action_hash or ""
+    _ask_desk(ctx, intent, job, reading, shares)
+
+
+def renew_shared_amounts(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
+    """Let a job's amounts stay in the desk's sums for a whole window from now. The job waits for the answer."""
+    _ask_desk(ctx, intent, job, None, [replace(share, slice=-1) for share in job.counted.desk_shares])
+
+
+def _ask_desk(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading | None, shares: list[Share]) -> None:
+    seq = wait_for_input(ctx, intent, job, reading, shares).seq
     question = Comparison(
         job_id=intent.job_id,
         agent_id=intent.agent_id,
         desk=DEFAULT_DESK,
         compared_seq=seq,
-        action=reading.action_hash,
+        action=None if reading is None else reading.action_hash,
         shares=shares,
     )
     question.counted, job.counted.desk_shares = job.counted.desk_shares, []

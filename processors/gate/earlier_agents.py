@@ -7,8 +7,9 @@ Those are in the states of the other agents, so the job waits between its readin
     planner   the question           Noted, and the answer: ancestors, level and denials
     payer     the answer             Decision
 
-The job asks again whenever it is judged again. A job whose chain has no other agent asks nobody. Answering changes
-nothing in the earlier agent's state, because anybody can name its jobs as parents.
+The job asks again whenever it is judged again, and also before its grant if it has waited. A job whose chain has no
+other agent asks nobody. Answering changes nothing in the earlier agent's state, because anybody can name its jobs as
+parents.
 """
 
 from __future__ import annotations
@@ -83,7 +84,9 @@ def answer_question(ctx: GateContext, event: Relayed, question: ChainQuestion) -
     send_relay(ctx, replace(reply, answer=answer))
 
 
-def ask_next_round(ctx: GateContext, content: Content, job: JobEntry, reading: Reading, inquiry: Inquiry) -> bool:
+def ask_next_round(
+    ctx: GateContext, content: Content, job: JobEntry, reading: Reading | None, inquiry: Inquiry
+) -> bool:
     """Ask about all of a job's chain that is still unknown, and return True. Otherwise store what binds the job."""
     chain, intent = job.chain, content.intent
     if not chain.ancestors and not chain.open_parents:
@@ -99,7 +102,8 @@ def ask_next_round(ctx: GateContext, content: Content, job: JobEntry, reading: R
         denials = identical_calls.list_inherited(ctx, job.call_hash, chain.ancestors)
         denials += [denial for answer in inquiry.answers for denial in answer.denials]
         levels = {answer.agent_id: answer.level for answer in inquiry.answers}
-        job.chain = Chain(chain.ancestors, (), levels, tuple(dict.fromkeys(denials)))
+        unique = (denial for index, denial in enumerate(denials) if denial not in denials[:index])
+        job.chain = Chain(chain.ancestors, (), levels, tuple(unique))
         return False
 
     pending = wait_for_input(ctx, intent, job, reading)

@@ -42,8 +42,8 @@ from sluicegate.policies.snapshot.subject import (
     compute_window_value,
 )
 from sluicegate.processors.base.chains import qualify_name
-from sluicegate.processors.base.shares import count_share
-from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter
+from sluicegate.processors.base.shares import count_share, list_amounts
+from sluicegate.processors.gate.state import Counted, GateContext, GateState, Profile, RetryCounter, window_name
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.events import Fact, Intent, Reading, Share
 from sluicegate.schemas.tool_definitions import definition_hash
@@ -388,11 +388,23 @@ def _update_windows(
         group = action.window_groups.get(window.fact, "")
         if f"{group}/{window.name}" not in stored and len(stored) >= WINDOWS_MAX:
             group = "*"
-        name, wanted = f"{group}/{window.name}", Share(window=window.name, group=group, amount=share)
-        slices, own = count_share(stored.get(name, {}), window, at_ms, wanted, counted.own_shares.values())
-        stored[name], counted.own_shares[name] = slices, own
+        slices = _count_own_share(history, counted, window, Share(window=window.name, group=group, amount=share))
         sums[window.name] = compute_window_value(window.fact, facts, sum_window(slices, window, at_ms))
     return sums
+
+
+def _count_own_share(history: AgentHistory, counted: Counted, window: Window, share: Share) -> Slices:
+    name, stored = window_name(share), history.state.windows
+    slices, own = count_share(stored.get(name, {}), window, history.at_ms, share, counted.own_shares.values())
+    stored[name], counted.own_shares[name] = slices, own
+    return slices
+
+
+def renew_amounts(history: AgentHistory, counted: Counted) -> None:
+    """Let the amounts of a job that has waited stay in its agent's sums for a whole window from now."""
+    for share, window in list_amounts(counted.own_shares.values()):
+        if window in history.policy.windows:
+            _count_own_share(history, counted, window, share)
 
 
 def _prune_windows(state: GateState, windows: Iterable[Window], at_ms: int) -> None:

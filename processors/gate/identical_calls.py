@@ -8,7 +8,8 @@ arguments and the folder. For example, a reviewer denies a payment in the conver
 
 There are two cases in which the gate cannot simply deny: one of the two calls names no conversation, or the agent asks
 for a person explicitly. The call then goes to a reviewer, who sees the denial, even if the rules allow it. Neither a
-permit, emergency access nor the user's confirmation can replace that reviewer, whose approval lifts the denial.
+permit, emergency access nor the user's confirmation can replace that reviewer, whose approval lifts the denial. The
+queues that were asked about the denied call are asked again, so that a clerk cannot overrule the treasury.
 
 A denial stands for every end user of its conversation, unless both users are authenticated and differ. Otherwise an
 agent could escape a denial by claiming another user.
@@ -25,6 +26,7 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.processors.base.chains import get_starter, relay_denial
 from sluicegate.processors.gate.state import GateContext, JobEntry, load_job
 from sluicegate.schemas.end_users import get_user
@@ -123,10 +125,13 @@ def list_inherited(ctx: GateContext, call_hash: str, ancestors: Iterable[Ancesto
 
 def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCall | None:
     """Return a denial that stands against a job, or None. None stands against a job that a person has approved."""
+    return next(iter(_list_standing(ctx, intent, job)), None)
+
+
+def _list_standing(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
     if job.approval.is_by_person:
-        return None
-    own = _find_denials(ctx, intent, job.call_hash).values()
-    return next(iter([*own, *(denial.call for denial in job.chain.denials)]), None)
+        return []
+    return [*_find_denials(ctx, intent, job.call_hash).values(), *(denial.call for denial in job.chain.denials)]
 
 
 def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
@@ -138,11 +143,22 @@ def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
 
 
 def list_for_reviewer(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
-    """Return the identical calls that the reviewer of a job should know of."""
+    """Return the identical calls that the reviewer of a job should know of. Only a standing denial has queues."""
     if not job.call_hash:
         return []
-    others, denial = _list_calls(ctx, job.call_hash), find_denial(ctx, intent, job)
-    return others if denial is None or denial in others else [denial, *others]
+    # If the job is judged again, its own last request has just ended.
+    calls = (call for call in _list_calls(ctx, job.call_hash) if call.outcome or call.job_id != intent.job_id)
+    by_id = {call.request_id: msgspec.structs.replace(call, queues=[]) for call in calls}
+    if standing := _list_standing(ctx, intent, job):
+        denial = msgspec.structs.replace(standing[0], queues=list_denying_queues(standing))
+        by_id = by_id if denial.request_id in by_id else {denial.request_id: denial, **by_id}
+        by_id[denial.request_id] = denial
+    return [*by_id.values()]
+
+
+def list_denying_queues(calls: Iterable[IdenticalCall]) -> list[str]:
+    """Return the queues whose people must approve a job to overrule the denials among these calls."""
+    return sorted({queue for call in calls for queue in call.queues})
 
 
 def list_denials(calls: Iterable[IdenticalCall]) -> list[str]:
@@ -163,6 +179,8 @@ def record_denial(
     """Remember that a person has denied a request."""
     if not job.call_hash:
         return
+    terms = job.judged.terms
+    asked = () if terms is None else (terms.queue, *list_named_groups(terms.thresholds))
     denied = IdenticalCall(
         request_id=request_id,
         job_id=intent.job_id,
@@ -170,6 +188,7 @@ def record_denial(
         outcome="denied",
         by=by,
         reason=reason and reason[:REASON_CHARS_MAX],
+        queues=sorted({*asked, *job.approval.denying_queues}),
     )
     _store_denial(ctx, intent, get_conversation(intent) or "", job.call_hash, denied)
     _tell_starter(ctx, intent, job, denied, [])

@@ -88,6 +88,7 @@ def judge(
     judgement, rules = _apply_earlier_jobs(ctx, intent, job, judgement, rules)
     job.judged.routing_facts = policy.requests.select_routing_facts(computed.subject.facts)
     job.judged.claimed_tags = sorted(computed.subject.claimed_tags)
+    job.judged.levels = {name: one for name, one in {**job.chain.levels, ctx.key: level}.items() if one}
     job.judged.time_facts = read_time_facts(ctx, intent)
     job.judged.is_only_observed = is_only_observed(judgement)
     return Ruling(reading, computed, judgement, rules, as_enforced)

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from sluicegate.policies.documents.calls import ADAPTER
 from sluicegate.policies.people.requests import RequestedAction, RequestSettings, RuleSettings, settings_from_ask
 from sluicegate.processors.base.requests import build_request, send_request
@@ -65,6 +67,8 @@ def open_request(
         others = identical_calls.list_for_reviewer(ctx, intent, job)
         job.approval.shown_denials = identical_calls.list_denials(others)
         terms = _get_terms(ctx, intent, job, rules, all_evaluated=all_evaluated and not job.approval.shown_denials)
+        job.approval.denying_queues = identical_calls.list_denying_queues(others)
+        terms = ctx.control.policy.requests.add_denying_queues(terms, job.approval.denying_queues)
     default_sec = ctx.control.settings.request_timeout_sec
     timeout_sec = default_sec if terms is None else terms.resolve_timeout_sec(default_sec)
     if intent.ask is not None and intent.ask.timeout_sec is not None:
@@ -86,7 +90,7 @@ def open_request(
             request.model_id, request.model_rules, request.user_can_confirm = first_review
         draw_probe(ctx, intent, job.chain, request)
     ctx.state.open_requests += 1
-    job.approval.request_id = request.request_id
+    job.approval.request_id, job.approval.ceiling = request.request_id, ceiling
     job.phase = "asked"
     job.approval.questions = []
     send_request(ctx, request)
@@ -142,7 +146,7 @@ def resolve_terms(
         policy.get_action(intent.topic),
         requested,
         timeout_may_approve=can_auto_approve,
-        layer_settings=_get_submitter_terms(intent),
+        layer_settings=_get_submitter_terms(policy, intent, requested),
     )
     ask = get_workflow_ask(intent, rules)
     return terms if ask is None else policy.requests.add_unlocked(terms, ask.unlocks, is_about_job=True)
@@ -154,12 +158,15 @@ def get_workflow_ask(intent: Intent, rules: list[RuleRef]) -> Ask | None:
     return intent.ask if is_asked else None
 
 
-def _get_submitter_terms(intent: Intent) -> dict[str, RuleSettings]:
+def _get_submitter_terms(policy: CompiledPolicy, intent: Intent, requested: RequestedAction) -> dict[str, RuleSettings]:
     """Return the submitter's own terms for an approval that it asked for. Those of a workflow count as policy."""
     by_policy = intent.agent_id.startswith(WORKFLOW)
     earlier = Ask(reason="", approvals=intent.earlier_approval.approvals) if intent.earlier_approval else None
     asks = {ASK_LAYER: intent.ask, EARLIER_ASK_LAYER: earlier}
-    return {layer: settings_from_ask(ask, by_policy=by_policy) for layer, ask in asks.items() if ask is not None}
+    terms = {layer: settings_from_ask(ask, by_policy=by_policy) for layer, ask in asks.items() if ask is not None}
+    if earlier is not None and policy.requests.exceeds_route(requested):  # nobody replaces the default queue then
+        terms[EARLIER_ASK_LAYER] = replace(terms[EARLIER_ASK_LAYER], defers_to_rules=False)
+    return terms
 
 
 def _to_request_subject(intent: Intent, job: JobEntry) -> RequestedAction:

@@ -7,8 +7,8 @@
 
 Start at `decide`. Operators' commands come before the policy: a revoked job is closed, and a paused job is held.
 
-A job goes through the stages again after an edit, a pause or a change of policy. Its entry remembers the rules that
-people have approved, so the same rules do not make it wait again.
+A job goes through the stages again after an edit, a pause, a demotion or a change of policy. Its entry remembers the
+rules that people have approved, so the same rules do not make it wait again.
 """
 
 from __future__ import annotations
@@ -20,12 +20,14 @@ from msgspec.structs import replace
 
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.processors.base.chains import Inquiry
+from sluicegate.processors.base.shares import has_left_window, is_in_past_slice
 from sluicegate.processors.gate import audits, trust
 from sluicegate.processors.gate.ask import Choice, ask, choose_whom_to_ask
-from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, request_comparison
+from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, renew_shared_amounts, request_comparison
 from sluicegate.processors.gate.earlier_agents import ask_next_round
 from sluicegate.processors.gate.facts import (
     get_history,
+    renew_amounts,
 )
 from sluicegate.processors.gate.grant import grant_job
 from sluicegate.processors.gate.judge import Ruling, judge
@@ -41,6 +43,7 @@ from sluicegate.processors.gate.state import (
     REVOCATION_SCOPE,
     GateContext,
     JobEntry,
+    PendingJudgement,
     PermitOffer,
     close_if_records_lost,
     close_job,
@@ -93,14 +96,22 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
 def _gather_inputs(ctx: GateContext, content: Content, job: JobEntry, reading: Reading, inquiry: Inquiry) -> None:
     """Judge a job that was read, unless it must first wait for an answer about other agents."""
     intent = content.intent
-    if paused := [answer.agent_id for answer in inquiry.answers if answer.is_paused]:
-        hold_job(ctx, intent, job, f"agent:{paused[0]}")
-    elif ask_next_round(ctx, content, job, reading, inquiry):
+    if _waits_for_chain(ctx, content, job, reading, inquiry):
         return
-    elif ctx.control.policy.get_cross_agent_facts(intent.topic):
+    if ctx.control.policy.get_cross_agent_facts(intent.topic):
         request_comparison(ctx, intent, job, reading)  # `resume` continues when the desk has answered
     else:
         decide_on_reading(ctx, intent, job, reading)
+
+
+def _waits_for_chain(
+    ctx: GateContext, content: Content, job: JobEntry, reading: Reading | None, inquiry: Inquiry
+) -> bool:
+    """Let a job wait if an earlier agent is paused or must still be asked, and return whether it waits."""
+    if paused := [answer.agent_id for answer in inquiry.answers if answer.is_paused]:
+        hold_job(ctx, content.intent, job, f"agent:{paused[0]}")
+        return True
+    return ask_next_round(ctx, content, job, reading, inquiry)
 
 
 def decide_on_reading(
@@ -150,7 +161,8 @@ def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> No
     rules, subject = ruling.rules, ruling.computed.subject
     if subject.earlier_levels:  # nor for the level of another agent, which could otherwise get a workflow demoted
         rules = [*ctx.control.policy.judge(replace(subject, earlier_levels=())).rules]
-    if is_as_submitted and trust.is_policy_violation(rules):
+    # A job for which a person was to be asked could not have run unsupervised.
+    if is_as_submitted and intent.ask is None and trust.is_policy_violation(rules):
         trust.record_violation(ctx, "policy_violation", intent.job_id)
     if job.attempt.lost:
         close_job(ctx, intent, job, "denied", ruling.judgement.reason, "policy")
@@ -233,33 +245,62 @@ def _to_observed(judgement: Judgement) -> Observed:
 def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Continue a job that has waited, unless it was revoked, erased or paused in the meantime.
 
-    A job that is allowed or approved gets its next attempt. It is judged again first if the policy has changed, if a
-    time window has opened or closed, or if the emergency access that covered it has ended.
+    A job that is allowed or approved gets its next attempt, unless it must be judged again (`_is_outdated`).
     """
     # A job whose content is erased can never run, so its agent need not wait for the end of a pause.
     if (content := open_or_close(ctx, intent, job)) is None:
         return
-    policy, approval = ctx.control.policy, job.approval
+    policy = ctx.control.policy
     pending, job.pending = job.pending, None
+    if pending is not None and pending.policy_digest != policy.snapshot_digest:
+        pending = None
     if (scope := find_paused_scope(ctx, intent, job)) is not None:
         hold_job(ctx, intent, job, scope)
-    elif pending and pending.cross_agent_answer and pending.policy_digest == policy.snapshot_digest:
+    elif pending and pending.reading is not None and pending.cross_agent_answer:
         supplied = list_cross_agent_facts(policy, intent.topic, pending.reading, pending.cross_agent_answer)
         decide_on_reading(ctx, intent, job, pending.reading, supplied)
-    elif pending and pending.inquiry and pending.policy_digest == policy.snapshot_digest:
+    elif pending and pending.reading is not None and pending.inquiry:
         _gather_inputs(ctx, content, job, pending.reading, pending.inquiry)
-    elif not approval.is_complete:
-        decide(ctx, content, job)
-    elif (
-        job.judged.policy_digest != policy.snapshot_digest
-        or 0 < approval.break_glass_until_ms <= ctx.at_ms
-        or job.judged.time_facts != read_time_facts(ctx, intent)
-    ):
-        job.judged.again_after = approval.request_id
-        decide(ctx, content, job)
+    elif job.approval.is_complete:
+        _grant_after_wait(ctx, content, job, pending)
     else:
+        decide(ctx, content, job)
+
+
+def _grant_after_wait(ctx: GateContext, content: Content, job: JobEntry, pending: PendingJudgement | None) -> None:
+    """Grant a job whose decision still holds, or else judge it again.
+
+    The job may first have to wait for the levels of its earlier agents, and then for the desk to move its amounts to
+    the present. ``pending`` has the answer for which it has waited last.
+    """
+    intent, is_renewed = content.intent, pending is not None and pending.cross_agent_answer is not None
+    inquiry = Inquiry() if pending is None or pending.inquiry is None else pending.inquiry
+    has_same_policy = job.judged.policy_digest == ctx.control.policy.snapshot_digest
+    needs_levels = has_same_policy and not is_renewed and any(agent_id != ctx.key for agent_id in job.judged.levels)
+    if needs_levels and _waits_for_chain(ctx, content, job, None, inquiry):
+        return
+    if _is_outdated(ctx, intent, job):
+        job.judged.again_after = job.approval.request_id
+        decide(ctx, content, job)
+    elif not is_renewed and is_in_past_slice(job.counted.desk_shares, ctx.at_ms):
+        renew_shared_amounts(ctx, intent, job)
+    else:
+        renew_amounts(get_history(ctx), job.counted)
         grant_job(ctx, intent, job)
         save_job(ctx, intent.job_id, job)
+
+
+def _is_outdated(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
+    """Return whether something on which a job's decision rests has changed since."""
+    judged, counted = job.judged, job.counted
+    levels = {**job.chain.levels, ctx.key: trust.get_level(ctx, intent.topic)}
+    return (
+        judged.policy_digest != ctx.control.policy.snapshot_digest
+        or 0 < job.approval.break_glass_until_ms <= ctx.at_ms
+        or judged.time_facts != read_time_facts(ctx, intent)
+        or any((levels.get(agent_id) or 0) < level for agent_id, level in judged.levels.items())
+        or has_left_window([*counted.own_shares.values(), *counted.desk_shares], ctx.at_ms)
+    )
 
 
 def open_or_close(

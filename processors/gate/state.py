@@ -21,12 +21,13 @@ from typing import Any, Final, Literal, TypedDict
 import msgspec
 
 from sluicegate.policies.people.requests import RequestSettings, Requirement
-from sluicegate.policies.rules.windows import COUNT, parse_window, remove_from_window
+from sluicegate.policies.rules.windows import remove_from_window
 from sluicegate.policies.snapshot import subject
 from sluicegate.policies.trust.autonomy import ScoredJob as Scored
 from sluicegate.policies.trust.sampling import Inclusion
 from sluicegate.processors.base.chains import NO_CHAIN, Chain, Inquiry
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
+from sluicegate.processors.base.shares import list_amounts
 from sluicegate.schemas.end_users import NO_USER, EndUser, copy_user, get_user
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import (
@@ -179,9 +180,10 @@ class Counted(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """A job that was read, and waits for an input from outside the gate before it can be judged."""
+    """A job that waits for an input from outside the gate before it can be judged or granted."""
 
-    reading: Reading
+    reading: Reading | None
+    """None if the job needs no judgement, unless the input has changed while it waited for people or a worker."""
     policy_digest: str
     """The policy under which the job was read. Under another policy, the job is read again."""
     seq: int
@@ -206,6 +208,8 @@ class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
     claimed_tags: list[str] = []
     time_facts: dict[str, bool | None] = {}
     """The facts of `between` on which the decision depends. If one changes, the job is judged again."""
+    levels: dict[str, int] = {}
+    """The levels above 0 of the job's own and earlier agents. If one of them falls, the job is judged again."""
     terms: RequestSettings | None = None
     """Whom the job's rules ask. The same people decide whether it may repeat a lost attempt."""
     title: Sealed | None = None
@@ -232,6 +236,12 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
     """What reviewers have changed, in order, so that the model can be told."""
     shown_denials: list[str] = []
     """The ids of the denied requests for an identical call that the job's open request names."""
+    denying_queues: list[str] = []
+    """The queues that were asked about those of the denied calls whose denial stands against the job."""
+    ceiling: str = NO_CONSTRAINTS
+    """The constraints in the job's latest request."""
+    is_tightened: bool = False
+    """Whether reviewers have tightened the job's constraints, which its agent could not know when it asked."""
     approved_by: list[str] = []
     is_by_person: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
@@ -323,7 +333,9 @@ class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):
     domain: str | None = None
     """The autonomy domain in which the job counts; None if it does not count."""
     freed_for: dict[str, int] = {}
-    """For each agent that has started the job's run, the level that would free the job; empty once they were told."""
+    """For each agent that has started the job's run, the level that would free the job."""
+    freed_domain: str = ""
+    """The autonomy domain of those levels."""
     audit_id: str | None = None
     """The id of the request for the job's audit."""
     emergency_request_id: str | None = None
@@ -636,18 +648,18 @@ def release_amounts(ctx: GateContext, job_id: str, counted: Counted, outcome: Jo
     It stays in the counts, which limit how often agents try.
     """
     windows = ctx.state.windows
-    for name, share in counted.own_shares.items():
-        if name in windows and not _is_count(share):
+    for share, _ in list_amounts(counted.own_shares.values()):
+        if (name := window_name(share)) in windows:
             windows[name] = remove_from_window(windows[name], share.slice, share.amount)
-    if released := [share for share in counted.desk_shares if not _is_count(share)]:
+    if released := [share for share, _ in list_amounts(counted.desk_shares)]:
         ended = ActionEnded(job_id=job_id, agent_id=ctx.key, desk=DEFAULT_DESK, outcome=outcome, released=released)
         ctx.send(REQUESTS, DEFAULT_DESK, ended, derive_id("released", ctx.key, ctx.state.seq))
     counted.own_shares, counted.desk_shares = {}, []
 
 
-def _is_count(share: Share) -> bool:
-    window = parse_window(share.window)
-    return window is None or window.fact == COUNT
+def window_name(share: Share) -> str:
+    """Return the name in `GateState.windows` of the window that has a share."""
+    return f"{share.group}/{share.window}"
 
 
 def mark_closed(ctx: GateContext, intent: Intent, job: JobEntry, outcome: JobOutcome) -> None:

@@ -19,6 +19,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import msgspec
+
 from sluicegate.processors.base.chains import NO_ANSWER_REASON
 from sluicegate.processors.base.context import (
     DEFAULT_DESK,
@@ -362,6 +364,7 @@ def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Reso
         approval.satisfy(event.rules, basis)
         approval.met = [requirement.rename(event.renamed) for requirement in approval.met]
     job.judged.constraints, approval.is_complete = event.constraints, True
+    approval.is_tightened |= msgspec.json.decode(event.constraints) != msgspec.json.decode(approval.ceiling)
     for person in people:
         audits.record_approver(job, person)
         approval.is_by_person = True
@@ -408,7 +411,7 @@ def on_relayed(ctx: GateContext, event: Relayed) -> None:
         _on_chain_answer(ctx, event.job_id, event.answer)
     elif event.freed is not None:
         ctx.note("chain", f"a job of `{event.agent_id}` counts for a promotion", None, ctx.key)
-        trust.count_freed_job(ctx, event.freed)
+        trust.count_freed_job(ctx, f"{event.agent_id}/{event.job_id}", event.freed)
     elif (change := event.denial) is not None:
         ctx.note("chain", f"people have decided a job of `{event.agent_id}`", None, ctx.key)
         identical_calls.apply_change(ctx, change)
@@ -490,7 +493,7 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
         return
     if is_destroyed or (job.attempt.failures_count and not event.succeeded):
         trust.record_event(ctx, "failed", job.review.scored, job.review.domain, event.job_id)
-        trust.tell_starters(ctx, job, "failed")
+        trust.tell_starters(ctx, event.job_id, job.review, "failed")
         return
     is_unproven = (
         (job.approval.is_confirmed and not job.approval.is_by_person)
@@ -502,7 +505,7 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     if job.approval.is_by_person:  # a person approved it: that counts before the success does
         trust.record_event(ctx, "found_correct", job.review.scored, job.review.domain, event.job_id)
     trust.record_event(ctx, "succeeded", job.review.scored, job.review.domain, event.job_id)
-    trust.tell_starters(ctx, job, "approved" if job.approval.is_by_person else "succeeded")
+    trust.tell_starters(ctx, event.job_id, job.review, "approved" if job.approval.is_by_person else "succeeded")
 
 
 def on_late_report(ctx: GateContext, event: AttemptReopened) -> None:
@@ -531,7 +534,8 @@ def on_breach(ctx: GateContext, event: Quarantined) -> None:
 
 def _record_violation(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     job.attempt.violated = True
-    trust.record_violation(ctx, "policy_violation", job_id)
+    if not job.approval.is_tightened:
+        trust.record_violation(ctx, "policy_violation", job_id)
 
 
 def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:

@@ -35,7 +35,7 @@ from sluicegate.policies.trust.autonomy import TrustScore as Score
 from sluicegate.processors.base.chains import send_relay
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
-from sluicegate.processors.gate.state import GateContext, JobEntry, decode_intent
+from sluicegate.processors.gate.state import GateContext, JobEntry, LaterReview
 from sluicegate.schemas.events import (
     Closed,
     Finding,
@@ -54,7 +54,7 @@ from sluicegate.schemas.events import (
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.payload import SALT_BYTES, job_hash, wrap_unencrypted
-from sluicegate.streams.contract.topics import AUTONOMY
+from sluicegate.streams.contract.topics import AUTONOMY, DAY_MS
 
 ENTRY: Final = "trust"
 ERRORS_FOUND_MAX: Final = 10
@@ -67,6 +67,17 @@ _FINDING_EVENTS: Final[dict[FindingKind, TrustEventKind]] = {
     "wrong": "found_wrong",
     "harmful": "found_harmful",
 }
+_FREED_EVENTS: Final[dict[FreedOutcome, tuple[TrustEventKind, ...]]] = {
+    "objected": ("objected",),
+    "failed": ("failed",),
+    "succeeded": ("succeeded",),
+    "approved": ("found_correct", "succeeded"),
+    "found_wrong": ("found_wrong",),
+    "audited_wrong": ("found_wrong",),
+    "audited_correct": ("found_correct",),
+}
+STARTED_JOB_RETENTION_MS: Final = 90 * DAY_MS
+"""How long a run's job is remembered for its starter. A later error still counts, but replaces no success."""
 BUILT_IN_LAYERS: Final = frozenset({"default", "actions", "mode", "ask", "gate"})
 """The gate's own layers. A denial by them alone is no policy violation."""
 
@@ -79,6 +90,14 @@ class FindingSummary(msgspec.Struct, array_like=True):
     finding: str
     error_class: str | None
     severity: str | None
+
+
+class _StartedJob(msgspec.Struct, array_like=True):
+    """How a job of a run counts for the agent that has started it, and how it would without its audit's finding."""
+
+    scored: ScoredJob
+    before_audit: ScoredJob | None
+    forget_at_ms: int
 
 
 class LevelView(msgspec.Struct):
@@ -141,6 +160,7 @@ def plan_scoring(ctx: GateContext, intent: Intent, job: JobEntry, subject: Subje
     starters = (one for one in job.chain.list_agents(ctx.key) if may_be_freed and one.is_verified)
     levels = {one.agent_id: _find_freeing_level(ctx, subject, one.level or 0) for one in starters}
     job.review.freed_for = {agent_id: level for agent_id, level in levels.items() if level}
+    job.review.freed_domain = terms.get_domain(intent.topic) if job.review.freed_for else ""
     scored.has_counted_topic = terms.is_counted(intent.topic)
     if scored.has_counted_topic or scored.freed_by_level:
         job.review.domain = terms.get_domain(intent.topic)
@@ -168,25 +188,34 @@ def record_objection(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     """Count that a person has denied or corrected a job. The caller writes the job's entry."""
     if job.review.scored.freed_by_level:
         record_event(ctx, "objected", job.review.scored, job.review.domain, job_id)
-    tell_starters(ctx, job, "objected")
+    tell_starters(ctx, job_id, job.review, "objected")
 
 
-def tell_starters(ctx: GateContext, job: JobEntry, outcome: FreedOutcome) -> None:
-    """Let a workflow's open job count, once, for the earlier agents whose promotion would free it."""
-    levels, job.review.freed_for = job.review.freed_for, {}
-    for agent_id, level in levels.items():
-        intent = decode_intent(ctx, job)
-        freed = FreedJob(topic=intent.topic, level=level, outcome=outcome)
-        send_relay(ctx, Relay(job_id=intent.job_id, agent_id=ctx.key, origin="gate", to_key=agent_id, freed=freed))
+def tell_starters(ctx: GateContext, job_id: str, review: LaterReview, outcome: FreedOutcome) -> None:
+    """Let what has become of a workflow's job count for the earlier agents whose promotion would free it."""
+    for agent_id, level in review.freed_for.items():
+        freed = FreedJob(domain=review.freed_domain, level=level, outcome=outcome)
+        send_relay(ctx, Relay(job_id=job_id, agent_id=ctx.key, origin="gate", to_key=agent_id, freed=freed))
 
 
-def count_freed_job(ctx: GateContext, freed: FreedJob) -> None:
-    """Count a job of a run that the current agent has started. It counts only among the freed jobs."""
-    scored = ScoredJob(freed_by_level=freed.level, has_counted_topic=False)
-    domain = ctx.control.policy.get_domain(freed.topic)
-    if freed.outcome == "approved":
-        record_event(ctx, "found_correct", scored, domain, None)
-    record_event(ctx, "succeeded" if freed.outcome == "approved" else freed.outcome, scored, domain, None)
+def count_freed_job(ctx: GateContext, job_name: str, freed: FreedJob) -> None:
+    """Count a job of a run that the current agent has started. It counts once, and only among the freed jobs."""
+    terms, name, domain = ctx.control.policy.autonomy, f"freed/{job_name}", _resolve_domain(ctx, freed.domain)
+    if terms is None or (trust := _load_trust(ctx, domain)) is None:
+        return
+    stored = ctx.get(name, _StartedJob)
+    entry = stored or _StartedJob(ScoredJob(freed_by_level=freed.level, has_counted_topic=False), None, 0)
+    if freed.outcome == "audited_wrong":
+        entry.before_audit = entry.before_audit or msgspec.structs.replace(entry.scored)
+    elif freed.outcome == "audited_correct" and entry.before_audit is not None:  # the finding was corrected
+        terms.undo_finding(trust, entry.scored, entry.before_audit)
+        entry.scored, entry.before_audit = entry.before_audit, None
+    elif freed.outcome == "found_wrong":  # no correction of an audit undoes this error
+        entry.before_audit = None
+    for kind in _FREED_EVENTS[freed.outcome]:
+        _apply_event(ctx, trust, domain, kind, entry.scored, None, None)
+    entry.forget_at_ms = ctx.at_ms + STARTED_JOB_RETENTION_MS
+    ctx.put_expiring(name, entry, queue="freed", new=stored is None)
 
 
 def record_event(
@@ -219,12 +248,21 @@ def _apply_event(
     terms = ctx.control.policy.autonomy
     if terms is not None:
         event = TrustEvent(ctx.at_ms * 1_000, kind)
+        # An open request for a promotion shows the record without this event. After a finding, a new request replaces
+        # it if the promotion is still earned. Failures can be too frequent for that, so they only end it if it is not.
+        if kind in ("found_wrong", "found_harmful"):
+            _withdraw_promotion(ctx, trust, "a job was found wrong since")
         for change in terms.apply_event(trust, event, job, terms.slice_micros):
             _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
-        if kind == "objected" and trust.request_id is not None and (unmet := terms.find_unmet_criterion(trust)):
-            withdraw_request(ctx, trust.request_id, unmet)  # the request still shows the better record
-            trust.request_id = trust.requested_level = None
+        if kind in ("objected", "failed") and trust.request_id and (unmet := terms.find_unmet_criterion(trust)):
+            _withdraw_promotion(ctx, trust, unmet)
     ctx.put(_entry_name(domain), trust)
+
+
+def _withdraw_promotion(ctx: GateContext, trust: Trust, reason: str) -> None:
+    if trust.request_id is not None:
+        withdraw_request(ctx, trust.request_id, reason)
+        trust.request_id = trust.requested_level = None
 
 
 def get_level_marker(ctx: GateContext, domain: str | None) -> tuple[int, str]:

@@ -38,6 +38,8 @@ from sluicegate.processors.gate import identical_calls, permit_store, permits
 from sluicegate.processors.gate.facts import (
     MARKS_RETENTION_MS,
     PROFILE_RETENTION_MS,
+    get_history,
+    renew_amounts,
 )
 from sluicegate.processors.gate.judge import UNKNOWN_PARENT, Ruling, add_requested_approval, is_only_observed
 from sluicegate.processors.gate.read import Content, Unreadable, open_content
@@ -75,6 +77,7 @@ from sluicegate.schemas.events import (
     CorrectionForwarded,
     Decision,
     Event,
+    Granted,
     Held,
     IncidentRecorded,
     Intent,
@@ -327,6 +330,8 @@ class LogReplay:
         elif isinstance(event, Held) and event.scope == REQUEST_LIMIT_SCOPE and job.decision is None:
             # The decision is deferred, but the gate has judged the job and added it to the history at this time.
             gate.judge(job.intent, job.entry, _read_again(gate, job.intent, event).reading)
+        elif isinstance(event, Granted):
+            renew_amounts(get_history(gate), job.entry.counted)
         elif isinstance(event, ConfirmationRecorded):
             past_answers.follow_confirmation(gate, job, event.answer)
             save_job(gate, event.job_id, job.entry)  # the gate looks here for prompts that are still open
@@ -342,6 +347,8 @@ class LogReplay:
             past_answers.count_uses(gate, self._log.list_permit_events(event.cause))
             if job is not None and event.submitted_hash is not None and event.reading is not None:
                 gate.judge(job.intent, job.entry, event.reading)  # an edit may have added to the agent's sums
+            elif job is not None:
+                renew_amounts(get_history(gate), job.entry.counted)
         if job is None and (event.agent_id, event.submission_seq) not in self._without_intent:
             self._without_intent.add((event.agent_id, event.submission_seq))
             self._skip(event, INTENT_DELETED_REASON)

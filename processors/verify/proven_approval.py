@@ -41,7 +41,7 @@ from sluicegate.policies.snapshot.reasons import (
     find_reasons,
 )
 from sluicegate.processors.base.control import Control, load_snapshot_terms
-from sluicegate.processors.gate.identical_calls import list_denials
+from sluicegate.processors.gate.identical_calls import list_denials, list_denying_queues
 from sluicegate.processors.gate.permit_store import StoredPermit
 from sluicegate.processors.gate.permits import compute_share, covers_user
 from sluicegate.processors.gate.requests import GATE_LAYER, derive_request_id, get_workflow_ask, resolve_terms
@@ -710,6 +710,7 @@ def _find_request_fault(
         return "accepts the approvers of other steps of its run"
     is_routine = not decision.errors and not list_denials(request.identical_calls)
     terms = resolve_terms(control.policy, intent, requested, rules, all_evaluated=is_routine)
+    terms = control.policy.requests.add_denying_queues(terms, list_denying_queues(request.identical_calls))
     if any(getattr(request, name) != getattr(terms, name) for name in ("queue", "tier", "on_timeout", "thresholds")):
         return "asks for other people, or fewer, than its policy does"
     if ask is None and intent.agent_id.startswith(WORKFLOW) and request.separate_groups != terms.separate_groups:

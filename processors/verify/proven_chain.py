@@ -7,6 +7,8 @@ other agents' histories, which only `verify` has.
 
 from __future__ import annotations
 
+import math
+
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.policies.snapshot.compile import MODE_LAYER, CompiledPolicy
 from sluicegate.processors.base.chains import find_barred_people, split_parent
@@ -39,6 +41,8 @@ def find_chain_fault(
     grants = (one for one in records.list_own(ev.Granted) if one.submission_seq == decision.submission_seq)
     if any(one.is_verified and one not in verified for granted in grants for one in granted.ancestors):
         return "has led to a grant that shows a parent as verified which the agent has only named"
+    if _is_granted_after_demotion(records, decision):
+        return "has led to a grant although an earlier agent was demoted while the job waited"
     if ancestors and decision.permit_ids:
         return "uses a permit although the job was handed on"
     was_approved = any(
@@ -50,3 +54,14 @@ def find_chain_fault(
     if request is not None and not all(is_barred(request, name) for name in find_barred_people(policy, ancestors)):
         return "lets an owner or a user of an earlier agent approve"
     return None
+
+
+def _is_granted_after_demotion(records: ProvenRecords, decision: ev.Decision) -> bool:
+    """Return whether the gate has learnt of a lower level after a decision, and has granted without judging again."""
+    later = (one.seq for one in records.list_own(ev.Decision) if one.seq > decision.seq)
+    next_seq = min(later, default=math.inf)
+    granted_seq = max((one.seq for one in records.list_own(ev.Granted) if one.seq < next_seq), default=0)
+    answers = (event.answer for event in records.list_own(ev.Relayed) if event.answer and event.answer.ancestors)
+    since = sorted((one for one in answers if decision.seq < one.seq < granted_seq), key=lambda one: one.seq)
+    levels = {answer.agent_id: answer.level or 0 for answer in since}
+    return any(levels.get(agent.agent_id, math.inf) < (agent.level or 0) for agent in decision.earlier_agents)

@@ -174,7 +174,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         ask=None if approval is None else _build_ask(loaded, approval, job_id, step.retry.attempts),
         correlation_id=loaded.start.correlation_id,
         tenant=ctx.control.tenant,
-        constraints=_to_json(dict(step.constraints)).decode() if step.constraints else "{}",
+        constraints=loaded.run.steps[act.step].approved_constraints or _to_json(dict(step.constraints)).decode(),
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
     earlier, active = loaded.guards.list_given(step) or loaded.guards.list_owed(step), ctx.control.state.active
@@ -373,6 +373,7 @@ def report_denial(loaded: LoadedRun, step: str, event: Resolution | Closed) -> N
         at_ms=loaded.ctx.at_ms,
         outcome="denied",
         by=event.by if isinstance(event, Closed) else get_decider(event),
+        queues=unlocks.list_queues(loaded, step),
     )
     for call_hash in unlocks.list_call_hashes(loaded, step) or [""]:
         change = DenialChange(starter=ancestors[0], call_hash=call_hash, denied=denied)

@@ -369,6 +369,8 @@ def _on_granted(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt:
     state = loaded.run.steps[name]
     if state.approval is not None and event.queue is not None:
         update_queues(loaded, state.approval, [event.queue], {})
+    if any(entry.kind == "reviewers" for entry in event.basis):
+        state.approved_constraints, state.is_edited = event.constraints, event.submitted_hash is not None
     return machine.granted(name, attempt)
 
 
@@ -406,7 +408,7 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
         report_denial(loaded, approval, event)
     loaded.is_silence_enough = event.is_silence_enough
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
-    can_retry = event.outcome in ("failed", "lapsed") and _is_repeat_safe(loaded, name)
+    can_retry = event.outcome in ("failed", "lapsed") and not event.is_refused and _is_repeat_safe(loaded, name)
     reason = event.reason or f"the job ended as `{event.outcome}`"
     if event.outcome == "unknown" and event.reason:
         reason = f"the job ended as `unknown`: {event.reason}"
@@ -419,6 +421,8 @@ def _is_repeat_safe(loaded: LoadedRun, name: str) -> bool:
     After a lost attempt, the next attempt often fails because the lost one did take effect. The person who approved
     that second attempt did not approve a third, so the action is retried only if the policy marks it as safe to retry.
     """
+    if loaded.run.steps[name].is_edited:
+        return False
     if not loaded.run.steps[name].is_effect_unknown:
         return True
     return loaded.ctx.control.policy.get_action(loaded.definition.steps[name].topic).retry_safe

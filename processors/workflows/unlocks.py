@@ -55,6 +55,11 @@ def update_queues(loaded: LoadedRun, approval: str, added: Iterable[str], rename
         loaded.ctx.put(unlocks_name(approval), asked)
 
 
+def list_queues(loaded: LoadedRun, approval: str) -> list[str]:
+    """Return the queues that an approval has asked for the actions that it unlocks."""
+    return _load(loaded, approval).queues
+
+
 def list_call_hashes(loaded: LoadedRun, approval: str) -> list[str]:
     """Return the calls that an approval would have unlocked, as far as their payloads were known."""
     return _load(loaded, approval).call_hashes

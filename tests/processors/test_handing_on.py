@@ -18,6 +18,7 @@ from sluicegate.processors.clickhouse.tables import get_tables, to_stored_body
 from sluicegate.processors.gate import earlier_agents
 from sluicegate.schemas import events as ev
 from sluicegate.worker.handlers import name_conversation
+from tests.support.policies.audits import correct, find
 from tests.support.worlds.chain_world import (
     APPROVAL,
     FLOW,
@@ -277,6 +278,29 @@ def test_the_jobs_of_a_run_count_for_the_promotion_that_would_free_them() -> Non
     scores = [one.score for one in world.events("job.decisions", ev.ScoreChanged) if one.agent_id == "planner"]
     (counts,) = scores[-1].changed_slices
     assert (counts.freed_errors, counts.freed_successes, counts.successes) == (1, 1, 0)
+    world.check_evidence()
+
+
+def test_a_finding_about_a_runs_job_counts_for_the_agent_that_started_it() -> None:
+    """Its approval has counted, too. So does the correction of a mistaken finding."""
+    world = ChainWorld(
+        audit={"audit": {"sampling": {"rate": 1, "strategy": "uniform"}, "routing": {"default": "treasury"}}}
+    )
+    world.set_level("planner", 0)
+    world.approve(job_id := world.hand_on("run", 30), "carl")
+    world.start(grant := world.grants(job_id)[0])
+    world.finish(grant)
+
+    def count() -> tuple[int, int, int]:
+        scores = [one.score for one in world.events("job.decisions", ev.ScoreChanged) if one.agent_id == "planner"]
+        return scores[-1].changed_slices[-1].freed_errors, scores[-1].level_errors, scores[-1].labelled_correct
+
+    assert count() == (0, 0, 1)
+    find(world, job_id, "harmful", "tess")
+    assert count() == (1, 1, 0)
+    for person in ("tess", "tom"):
+        correct(world, job_id, "correct", person)
+    assert count() == (0, 0, 1)
     world.check_evidence()
 
 

@@ -351,3 +351,13 @@ def test_a_held_output_stays_with_the_people_of_its_job() -> None:
     world.start(grant := world.grants(job_id)[0])
     world.finish(grant, b'{"key": "AKIAQ7R2M4XK9TWB3ZND"}')
     assert (world.request(job_id).kind, world.request(job_id).queue) == ("output", "treasury")
+
+
+def test_a_clerk_does_not_overrule_the_treasurys_denial() -> None:
+    """The repeated call names no conversation, and no longer has the tag that sent it to the treasury."""
+    world = FinanceWorld(
+        limits=[ask("urgent", {"risk_tags": ["urgent"]}, route="treasury"), ask("all", route="clerks")]
+    )
+    world.decide(world.pay(50, risk_tags=["urgent"]), "deny", "tess")
+    assert world.approve(world.pay(50), "carl", "tom") == [0, 1]
+    world.check_evidence()

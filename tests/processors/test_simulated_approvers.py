@@ -9,7 +9,7 @@ import pytest
 from sluicegate.policies.people import requests, thresholds
 from sluicegate.policies.snapshot import compile as compiling
 from sluicegate.processors.desk import changes, staffing
-from sluicegate.processors.gate import state
+from sluicegate.processors.gate import stages, state
 from tests.support.simulation.approvers import simulate_office
 
 SEEDS_PER_TEST: Final = 100
@@ -23,6 +23,7 @@ OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("silence approves only", staffing, "was_watched", lambda *_: True),
     ("a request's people can", changes, "find_successors", lambda *_: {}),
     ("totals have", state, "release_amounts", lambda *_: None),
+    ("a daily limit holds", stages, "has_left_window", lambda *_: False),
     ("a claim makes nobody", staffing, "is_blocked_by_claim", lambda *_: False),
 ]
 

@@ -10,7 +10,7 @@ from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.chains import NO_CHAIN
 from sluicegate.processors.base.requests import build_request
 from sluicegate.processors.desk import eligibility, staffing
-from sluicegate.processors.gate import identical_calls, requests
+from sluicegate.processors.gate import identical_calls, requests, stages
 from sluicegate.processors.workflows import effects
 from sluicegate.streams.control import state
 from sluicegate.streams.control.scopes import is_covered
@@ -19,6 +19,7 @@ from tests.support.simulation.chains import simulate_approvals, simulate_handing
 SEEDS_PER_TEST: Final = 100
 OLD_BEHAVIOUR: Final[list[tuple[str, object, str, Any]]] = [
     ("level binds", CompiledPolicy, "bind_to_earlier", lambda _policy, subject, _agents: subject),
+    ("demotion reaches", stages, "_is_outdated", lambda *_: False),
     ("pause binds", state, "is_covered", lambda *job: is_covered(*job[:5])),
     ("denial stands", identical_calls, "list_inherited", lambda *_: []),
     (

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 
 from sluicegate.schemas import events as ev
+from tests.support.policies.audits import find
 from tests.support.policies.autonomy import changes, level_request, set_level
-from tests.support.worlds.world import World, agent_key, policy_files
+from tests.support.worlds.world import World, agent_key, ids, policy_files
 
 LEVELS = """
 autonomy_levels:
@@ -126,6 +127,45 @@ def test_a_denial_withdraws_a_promotion_that_is_no_longer_earned() -> None:
     pay(world, "deny")
     ended = world.last("approval.events", ev.Resolved)
     assert (ended.kind, ended.outcome, world.verify().faults) == ("level", "withdrawn", [])
+
+
+@pytest.mark.parametrize(("good_jobs", "errors"), [(0, []), (4, [1])])
+def test_a_finding_replaces_a_waiting_promotion(good_jobs: int, errors: list[int]) -> None:
+    """The sign-off went on saying "0 errors". If the promotion is still earned, a new request has the true counts."""
+    audit = "audit: { sampling: { rate: 1.0, strategy: uniform } }"
+    files = build_files() | {"audit.yaml": audit}
+    world = World(files | {"levels.yaml": files["levels.yaml"].replace("threshold: 1", "threshold: 99")})
+    set_level(world, 1)
+    for _ in range(1 + good_jobs):
+        pay(world, "approve")
+    read(world)
+    find(world, world.events("agent.audits", ev.AuditDrawn)[0].job_id, "harmful", "mia")
+    ended = {one.request_id for one in world.events("approval.events", ev.Resolved)}
+    requests = world.events("approval.requests", ev.ApprovalRequest)
+    waiting = [one for one in requests if one.kind == "level" and one.request_id not in ended]
+    assert [json.loads(world.keys.open(one.payload)[0])["freed_errors"] for one in waiting] == errors
+    assert world.verify().faults == []
+
+
+@pytest.mark.parametrize(("limits", "level"), [('{"max_amount_usd":5}', 1), ("{}", 0)])
+def test_a_reviewers_limit_demotes_nobody(limits: str, level: int) -> None:
+    """The agent cannot have known that limit. It kept its level only if it did not ask."""
+    world = create_reader()
+    world.submit("j1", "job.pay", b'{"usd":50}', ask=ev.Ask(reason=""))
+    world.decide("j1", "approve", constraints=limits)
+    (grant,) = world.grants("j1")
+    refusal: dict[str, Any] = {"granted_seq": grant.granted_seq, "code": "constraint_exceeded", "message": "too much"}
+    world.write_unsigned("job.starts", grant.agent_id, ev.GrantRefused(**ids(grant), worker_id="w1", **refusal))
+    world.run()
+    assert (changes(world)[-1][2], world.verify().faults) == (level, [])
+
+
+@pytest.mark.parametrize(("ask", "level"), [(ev.Ask(reason=""), 1), (None, 0)])
+def test_asking_about_a_forbidden_job_is_no_violation(ask: ev.Ask | None, level: int) -> None:
+    """The job is denied either way, but with a question it could not have run unsupervised."""
+    world = create_reader()
+    world.submit("j1", "job.pay", b'{"usd":1000}', ask=ask)
+    assert (world.last("job.decisions", ev.Decision).decision, changes(world)[-1][2]) == ("DENY", level)
 
 
 @pytest.mark.parametrize("waits_for", ["reviewer", "pause", "gate", "edit"])

@@ -42,7 +42,7 @@ BY_MANAGER: Final = APPROVAL | {"route": "managers"}
         ([APPROVAL, WAIT, {"type": "subworkflow", "workflow": "inner"}], 50_000, ["tess"]),
         ([APPROVAL | {"approvals": 2}, WAIT, PAYMENT], 50_000, ["tess", "tom"]),
         ([APPROVAL | {"route": "board"}, WAIT, PAYMENT], 50_000, ["bea"]),
-        ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["tess", "tom", "bea"]),
+        ([APPROVAL | {"route": "board"}, PAYMENT], 50_000, ["tess", "bea"]),
         ([UNCLEAR, PAYMENT], 50_000, ["tess"]),
     ],
 )
@@ -112,12 +112,51 @@ def list_warnings(files: dict[str, str]) -> list[str]:
         ([APPROVAL, APPROVAL, PAYMENT], [ask("all", route="managers")], "need different people"),
         ([BY_MANAGER, BY_MANAGER | {"allow_same_person": True}, NOTE], [ALLOW], None),
         ([BY_MANAGER | {"approvals": 2}, NOTE], [ALLOW], "too few people"),
+        ([BY_MANAGER, PAYMENT], [ask("all", route="managers")], None),
     ],
 )
 def test_policy_check_warns(steps: list[Json], rules: list[Any], expected: str | None) -> None:
     """It finds an approval that an agent can skip, and one that the reviewers cannot give."""
     warnings = list_warnings(to_files({"flow": flow(*steps), "rules": rules}))
     assert [str(expected) in warning for warning in warnings] == [True] * bool(expected), warnings
+
+
+@pytest.mark.parametrize(("checkers", "count"), [(["mona"], 1), (["mona", "carl"], 0)])
+def test_policy_check_finds_one_person_for_a_step_and_its_actions_rule(checkers: list[str], count: int) -> None:
+    """Whoever approves the step cannot also approve for the managers."""
+    documents = {"flow": flow(APPROVAL | {"route": "checkers"}, PAYMENT), "rules": [ask("all", route="managers")]}
+    warnings = list_warnings(to_files(documents | {"reviewers": staff(TEAMS | {"checkers": checkers})}))
+    assert sum("need different people" in warning for warning in warnings) == count
+
+
+DOWNWARDS: Final = contract(({"amount_usd_below": 1_000}, "clerks"), default="treasury")
+
+
+@pytest.mark.parametrize(("amount", "grants"), [(50, [1, 1]), (60_000, [0, 1])])
+def test_a_route_does_not_replace_a_default_queue_that_gets_the_large_jobs(amount: int, grants: list[int]) -> None:
+    """The contract lists who may approve small payments, and leaves all others to the treasury."""
+    world = ChainWorld(flow=flow(APPROVAL | {"route": "clerks"}, PAYMENT), contract=DOWNWARDS)
+    assert world.approve(f"{world.begin(amount)}/s1/1", "carl", "tess") == grants
+    world.check_evidence()
+
+
+def test_a_riskier_action_does_not_replace_such_a_default_queue() -> None:
+    """The treasury is asked about the payment, although the deletion has the higher tier."""
+    routes = contract(
+        ({"risk_tags": ["delete"]}, "managers"), ({"amount_usd_below": 100}, "clerks"), default="treasury"
+    )
+    steps = APPROVAL, WAIT, NOTE | {"risk_tags": ["delete"]}, FROM_TRIGGER
+    world = ChainWorld(flow=flow(*steps), contract=routes)
+    world.begin(900, "payer")
+    assert world.try_approvers(world.list_open()[0], "mona", "tess") == ["mona", "tess"]
+
+
+def test_a_needless_approval_does_not_use_up_a_person() -> None:
+    """The clerks have approved already. If Cleo's approval counted, nobody would be left for the last step."""
+    by_clerk = APPROVAL | {"route": "clerks"}
+    world = ChainWorld(flow=flow(by_clerk, PAYMENT, by_clerk), limits=[ask("all", route="treasury")])
+    assert world.try_approvers(f"{world.begin()}/s1/1", "carl", "cleo", "tess") == ["carl", "tess"]
+    world.check_evidence()
 
 
 def test_a_route_must_exist() -> None:

@@ -14,6 +14,7 @@ from sluicegate.schemas.events import (
     Refused,
 )
 from sluicegate.streams.control.epochs import compute_commitment, derive_epoch_key
+from sluicegate.testing.tenant import person_key
 from tests.support.worlds.world import PEOPLE, World, policy_files
 
 AUDIT = """
@@ -103,7 +104,7 @@ def correct(world: World, job_id: str, finding: Any, person: str = "ken", **over
     event = Correction(
         correction_id=world.new_id("fix"), request_id=request_id, desk="desk", finding=finding, **fields | overrides
     )
-    world.signed(PEOPLE[person], "approval.verdicts", "desk", event)
+    world.signed(PEOPLE.get(person) or person_key(person), "approval.verdicts", "desk", event)
     world.run()
 
 

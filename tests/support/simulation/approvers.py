@@ -17,6 +17,8 @@ LIMITS: Final = (("treasury", 10_000), ("managers", 500), ("clerks", 100))
 RATES: Final = {"USD": 1, "EUR": 2}
 SUMS: Final = ("amount_usd_30d", "amount_usd_30d_over_tenant")
 STEPS: Final = 12
+DAILY_USD_MAX: Final = 6_100
+DAY_MS: Final = 86_400_000
 
 
 class Payment(NamedTuple):
@@ -47,6 +49,7 @@ class Office:
         self.has_window, self.has_doubt_layer, self.is_by_contract = (dice.random() < 0.5 for _ in range(3))
         self.payments: dict[str, Payment] = {}
         self.is_renamed = False
+        self.daily_sum = (None, "amount_usd_24h", "amount_usd_24h_over_tenant")[seed % 3]
         now = f"2027-01-{dice.choice(['07', '08', '09'])}T{dice.choice(['10:00', '16:58'])}+01:00"
         self.world = FinanceWorld(now, **self._write_policy())
 
@@ -62,7 +65,9 @@ class Office:
         doubt.append(ask("tagged", {"risk_tags": ["urgent"]}, route="clerks", **keys))
         closed = {"match": {"topics": [PAY], "office": False}, "decision": "deny"}
         sums = [{"match": {f"{name}_below": 10**9}, "decision": "allow"} for name in SUMS]
+        cap = {"match": {f"{self.daily_sum}_above": DAILY_USD_MAX}, "decision": "deny"}
         return {
+            **({"cap": [cap]} if self.daily_sum else {}),
             "limits": [*([] if self.has_doubt_layer else doubt), *limits, ALLOW],
             dice.choice(["doubt", "worry"]): [*(doubt if self.has_doubt_layer else []), ALLOW],
             "other": [closed, *sums] if self.has_window else sums,
@@ -116,10 +121,17 @@ class Office:
         for grant in world.events("job.decisions", ev.Granted):
             is_in_window = _is_office_time(grant.at_ms) and _is_office_time(grant.start_by_ms)
             _require(is_in_window or not self.has_window, "no job starts outside its window")
+            self._check_daily_sum(grant)
             if grant.basis[0].kind == "timeout":
                 self._check_silence(grant)
             else:
                 self._check_approvers(grant.job_id)
+
+    def _check_daily_sum(self, grant: ev.Granted) -> None:
+        grants = self.world.events("job.decisions", ev.Granted)
+        recent = {one.job_id for one in grants if 0 <= grant.at_ms - one.at_ms < DAY_MS}
+        total = sum(self.payments[job_id].amount_usd or 0 for job_id in recent)
+        _require(total <= DAILY_USD_MAX or not self.daily_sum, "a daily limit holds when jobs start")
 
     def _check_silence(self, grant: ev.Granted) -> None:
         life = range(self.world.request(grant.job_id).created_at_ms, grant.at_ms, 60_000)

@@ -28,8 +28,9 @@ def simulate_handing_on(seed: int) -> ChainWorld:
         dice.choice(["clerks", "managers", "treasury"]),
         dice.choice(["amount_usd", "amount_usd_30d_over_tenant"]),
     )
+    is_forbidden_at_0 = dice.random() < 0.5
     world = ChainWorld(
-        levels=dice.choice([levels("deny"), levels(route=queue)]),
+        levels=levels("deny") if is_forbidden_at_0 else levels(route=queue),
         limits=[ask("large", {f"{fact}_above": 500}, route=queue)],
         reviewers=staff(escalates=True),
     )
@@ -53,7 +54,10 @@ def simulate_handing_on(seed: int) -> ChainWorld:
             world.advance_ms(3_000)
         _require(level or not world.grants(job_id), "an earlier agent's level binds")
         if job_id in world.list_open():
+            if is_demoted := dice.random() < 0.3:
+                world.set_level("planner", 0)
             approvers = {*world.try_approvers(job_id, *dice.sample(PEOPLE, len(PEOPLE)))}
+            _require(not (is_demoted and is_forbidden_at_0 and world.grants(job_id)), "a demotion reaches waiting jobs")
             _require(approvers.isdisjoint({"mona", user}), "no earlier owner or user approves")
             _require(way.startswith("run") or approvers <= {*TEAMS[queue]}, "a parent makes nobody else eligible")
         _require((amount, chat) not in denied or not world.grants(job_id), "an earlier agent's denial stands")
@@ -68,7 +72,9 @@ def simulate_approvals(seed: int) -> ChainWorld:
     approvals = [APPROVAL, dice.choice([APPROVAL, APPROVAL | {"depends_on": []}])][: dice.choice([1, 2, 2])]
     first, *rest = [*dice.choices([WAIT, NOTE], k=dice.randrange(3)), PAYMENT]
     steps = [*approvals, first | {"depends_on": [f"s{index}" for index in range(len(approvals))]}, *rest]
-    world = ChainWorld(flow=flow(*steps), contract=contract(({"amount_usd_above": 10_000}, "treasury")))
+    upwards = contract(({"amount_usd_above": 10_000}, "treasury"))
+    downwards = contract(({"amount_usd_below": 10_000}, "clerks"), default="treasury")
+    world = ChainWorld(flow=flow(*steps), contract=dice.choice([upwards, downwards]))
     run_id, finished = world.begin(amount := dice.choice([40, 60_000])), set[str]()
     people, seen = dice.sample(PEOPLE, len(PEOPLE)), list[str]()
     for _ in steps:
