@@ -10,12 +10,14 @@ An OIDC token names a user, unless a program has obtained the token for itself:
 
 from __future__ import annotations
 
+import base64
+import json
 import re
 from collections.abc import Mapping
 from typing import Any
 
 from sluicegate.api.jobs.agent_jobs import Declined, current_token_user
-from sluicegate.api.models import CallLookup, Submission
+from sluicegate.api.models import CallLookup, Start, Submission
 from sluicegate.files.names import ID
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.schemas.end_users import NO_USER, EndUser
@@ -50,9 +52,29 @@ def choose_user(policy: CompiledPolicy, agent_id: str, params: Submission | Call
     """
     user = get_token_user()
     signed_request = "" if params.session is None else params.session.signed_request
-    if (signed_id := peek_user(signed_request)) is None:
+    if peek_user(signed_request) is None:
         return user if user.is_authenticated else EndUser(params.on_behalf_of)
-    claims = verify_claims(signed_request, policy.front_end_keys.values(), agent_id, params.correlation_id, at_ms)
+    return _verify_user(policy, agent_id, signed_request, params.correlation_id, at_ms)
+
+
+def find_signed_user(policy: CompiledPolicy, agent_id: str, params: Start) -> EndUser | None:
+    """Return the only user whose job a start may reach; None unless it has a signed request that names a user.
+
+    A start names no conversation, and a run may be resumed late, so the signed request may be for any conversation and
+    may have expired. Raises Declined if it is not valid otherwise.
+    """
+    signed_request = "" if params.session is None else params.session.signed_request
+    if peek_user(signed_request) is None:
+        return None
+    claims = json.loads(base64.urlsafe_b64decode(signed_request.split(".")[1] + "==="))
+    return _verify_user(policy, agent_id, signed_request, claims.get("sub"), None)
+
+
+def _verify_user(
+    policy: CompiledPolicy, agent_id: str, signed_request: str, conversation_id: str | None, at_ms: int | None
+) -> EndUser:
+    user, signed_id = get_token_user(), peek_user(signed_request)
+    claims = verify_claims(signed_request, policy.front_end_keys.values(), agent_id, conversation_id, at_ms)
     if not claims or user.id not in (None, signed_id):
         raise Declined("invalid_request", INVALID_USER)
     return user if user.is_authenticated else EndUser(signed_id, "front_end")

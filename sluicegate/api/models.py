@@ -65,7 +65,7 @@ class Start(Wait):
     session: SessionFields | None = None
     """Where you are about to run it. If this has a `workspace`, a `cwd` or `more_folders`, even as null or empty, and
     the job was judged for other folders, you get `id_reused` and no permission. `more_folders` may have changed, unless
-    the call needs a folder that is now missing."""
+    the call needs a folder that is now missing. If its `signed_request` names a user, you reach only their jobs."""
 
 
 class CallTerms(Model):

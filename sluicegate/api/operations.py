@@ -19,7 +19,7 @@ from sluicegate.adapters.tools import hash_conversation_id
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.end_users import choose_user, get_token_user
+from sluicegate.api.end_users import choose_user, find_signed_user, get_token_user
 from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import (
@@ -304,6 +304,8 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
     repeated missing reports lower the agent's autonomy level.
     """
     ctx.logged_bytes = 0
+    if (user := find_signed_user(ctx.catalogue.policy, ctx.jobs.agent_id, params)) is not None:
+        await ctx.jobs.require_job(ctx.job_id, user=user)
     return await _take_permission(ctx, params, params.claim or secrets.token_hex(16), None)
 
 

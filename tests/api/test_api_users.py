@@ -13,7 +13,7 @@ import httpx2
 import jwt
 import pytest
 import yaml
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives.asymmetric import ec, ed25519
 
 from sluicegate.admin.oidc_provider import KeySet, OidcProvider
 from sluicegate.admin.tokens import TokenChange
@@ -150,6 +150,27 @@ def test_no_other_token_reaches_a_users_job(site: Site, other: str) -> None:
     assert site.submit(other, job_id=job_id, on_behalf_of="ann", claim="c")["code"] == "id_reused"
     assert site.send(other, "POST", "conversations/end", correlation_id="room", on_behalf_of="ann") == {"withdrawn": []}
     assert site.send("ann", "POST", "conversations/end", correlation_id="room") == {"withdrawn": [job_id]}
+
+
+@pytest.mark.parametrize("owner", [{"session": {"signed_request": sign_user("ann")}}, {"on_behalf_of": "bob"}, {}])
+def test_a_signed_request_reaches_no_job_of_another_user(site: Site, owner: dict[str, Any]) -> None:
+    """All share one token. A claimed Bob is not the signed Bob, and a call without a signed request is the program."""
+    job_id, bob = site.submit("token", **owner)["job_id"], {"signed_request": sign_user("bob")}
+    assert site.send("token", "POST", f"jobs/{job_id}/start", wait_sec=0, session=bob).get("code") == "unknown_job"
+    for claim in ({}, {"claim": "c"}):
+        assert site.submit("token", job_id=job_id, session=bob, **claim).get("code") == "id_reused"
+    assert site.send("token", "POST", "calls", **PAY, session=bob)["job_id"] != job_id
+    assert site.send("token", "POST", f"jobs/{job_id}/start", wait_sec=0)["state"] == "waiting"
+
+
+def test_a_start_needs_a_real_signature_but_not_a_current_one(site: Site) -> None:
+    """A run may be resumed after its signed request has expired. Bob must not get by with a forged one."""
+    path = f"jobs/{site.submit('token', session={'signed_request': sign_user('ann')})['job_id']}/start"
+    expired, forged = sign_user("ann", exp=1), sign_user("ann", ed25519.Ed25519PrivateKey.generate())
+    answers = [
+        site.send("token", "POST", path, wait_sec=0, session={"signed_request": one}) for one in (expired, forged)
+    ]
+    assert (answers[0].get("state"), answers[1].get("code")) == ("waiting", "invalid_request")
 
 
 def test_a_renewed_token_keeps_its_jobs_and_its_conversation(site: Site) -> None:

@@ -300,17 +300,19 @@ class AgentJobs:
                     raise Unavailable(f"the agent API's index has not read the log within {STEP_SEC_MAX:g} s")
                 await asyncio.sleep(INDEX_POLL_SEC)
 
-    async def require_job(self, job_id: str, *, withdraws_unknown: bool = False) -> TrackedJob:
+    async def require_job(
+        self, job_id: str, *, withdraws_unknown: bool = False, user: EndUser | None = None
+    ) -> TrackedJob:
         """Return a job of this agent. Raises Declined, identically whether or not another agent has this id.
 
         A job is unknown here while its intent still waits for the gate. With ``withdraws_unknown``, such a job is
-        withdrawn, and only the gate can say that there is none.
+        withdrawn, and only the gate can say that there is none. With ``user``, every other user's job is unknown too.
         """
         job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
         if not job.job_hash and withdraws_unknown and re.fullmatch(JOB_ID, job_id):
             await self._await_reply(self._build_withdrawal(job_id))
             job = await self.read_in_turn(job_id)
-        if job.job_hash:
+        if job.job_hash and user in (None, job.user):
             return job
         if self.may_have_run_unrecorded(job_id):
             raise Declined("unknown_job", LOST_RECORDS_MESSAGE)
