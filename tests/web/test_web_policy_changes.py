@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import html
 import io
+import json
 import re
 import threading
 import zipfile
@@ -71,6 +72,11 @@ class Tab:
 
 def drafted(web_ui: WebUi) -> Tab:
     return Tab(web_ui, "rosa").upload({"exports.yaml": STOP})
+
+
+def let_only_auditors_read_all(tenant: PublishingTenant) -> dict[str, str]:
+    reviewers = json.loads(tenant.files["reviewers.yaml"]) | {"read_all_roles": []}
+    return tenant.files | {"reviewers.yaml": json.dumps(reviewers)}
 
 
 def test_an_operator_publishes_what_was_shown_under_their_own_name(web_ui: WebUi, tenant: PublishingTenant) -> None:
@@ -266,3 +272,36 @@ def test_a_suggestion_goes_into_the_draft_and_no_further(web_ui: WebUi, tenant: 
     assert tenant.state().active == active
     assert tab.send("suggestions/add", id="other").status == 409
     assert Tab(web_ui, "ken", "/policy/suggestions").status == 403
+
+
+def test_an_operator_who_may_not_read_everything_gets_no_suggestion(web_ui: WebUi, tenant: PublishingTenant) -> None:
+    """That also holds for a report that was made earlier, and for adding one of its suggestions to a draft."""
+    for number in range(3):
+        tenant.log.advance(86_400_000)
+        tenant.submit(f"j{number}", "job.deploy.web")
+        tenant.decide(f"j{number}", "deny")
+    Tab(web_ui, "rosa", "/policy/suggestions")
+    wait_for_reports()
+    earlier = Tab(web_ui, "rosa", "/policy/suggestions")
+    tenant.activate(let_only_auditors_read_all(tenant))
+    Tab(web_ui, "rosa", "/policy/suggestions")
+    wait_for_reports()
+    text = Tab(web_ui, "rosa", "/policy/suggestions").text
+    assert ("Deny job.deploy.web" in text, "read_all_roles" in text) == (False, True)
+    assert earlier.send("suggestions/add").status == 409
+
+
+def test_only_people_who_read_everything_get_an_impact_report(web_ui: WebUi, tenant: PublishingTenant) -> None:
+    """A rule about a payload reveals which jobs have a value. Proposing the rule must not be a way around that."""
+    tenant.submit("j", "job.partner.invite")
+    tenant.activate(let_only_auditors_read_all(tenant))
+    drafted(web_ui)
+    wait_for_reports()
+    draft = Tab(web_ui, "rosa")
+    texts = [draft.text]
+    draft.upload(BY_LEAD).send("publish", reason="x")
+    Tab(web_ui, "ada", "/policy/proposal")
+    wait_for_reports()
+    texts += [Tab(web_ui, person, "/policy/proposal").text for person in ("rosa", "mei", "ada")]
+    assert ["it would have judged" in text for text in texts] == [False, False, False, True]
+    assert ["may read the content of all jobs" in text for text in texts] == [True, True, True, False]

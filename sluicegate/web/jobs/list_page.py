@@ -93,5 +93,5 @@ def show_jobs(ctx: RequestContext) -> Response:
         hidden=len(find_blind_jobs(ctx)),
         progress=progress,
         titles=ctx.app_state.titles,
-        reads_all=ctx.app_state.build_access(ctx.me.id).reads_all,
+        reads_all=ctx.reads_all,
     )

@@ -67,8 +67,7 @@ def draft(ctx: RequestContext, **context: Any) -> Response:
     if bundle is not None:
         change, faults = _preview_change(ctx, bundle, faults)
     if change is not None and change.difference:
-        # A report on rules about payloads can reveal their values. So it is only for an operator who has a key here,
-        # and could therefore run `sluicegate policy impact` anyway.
+        # An operator without a key here cannot publish the draft, and could not run `sluicegate policy impact` either.
         impact = None if key_error else _get_impact(ctx, change)
         context = _build_comparison_context(ctx, change, impact) | context
     return ctx.render(
@@ -111,6 +110,12 @@ def show_proposal(ctx: RequestContext, **context: Any) -> Response:
 
 
 def _get_impact(ctx: RequestContext, change: PolicyChange) -> ReportStatus[ImpactReport] | None:
+    """Return the status of the report, starting it if needed; None if it is not for this user.
+
+    The report quotes no payload, but for a rule about a payload's value it tells which jobs have that value.
+    """
+    if not ctx.reads_all:
+        return None
     return ctx.app_state.publishing.get_impact(change.after, refresh=ctx.form_field("impact") == "again")
 
 
@@ -130,6 +135,7 @@ def _build_comparison_context(
         "pairs": pairs[:RULES_MAX],
         "pairs_left": len(pairs[RULES_MAX:]),
         "impact": impact,
+        "reads_all": ctx.reads_all,
         "widened": _list_loosened_jobs(ctx, impact.report) if impact and impact.report else [],
         **build_rule_context(ctx, [before for before, _after in pairs[:RULES_MAX] if before is not None]),
     }

@@ -34,12 +34,12 @@ class _ShownSuggestion(NamedTuple):
 
 
 def _get_status(ctx: RequestContext, *, refresh: bool = False) -> ReportStatus[SuggestionReport] | None:
-    """Return the status of the report, starting it if needed; None if the user has no operator key on this host.
+    """Return the status of the report, starting it if needed; None if it is not for this user.
 
-    The report quotes payloads, so it is only for somebody who could run `sluicegate policy suggest` here anyway.
+    The report quotes the payloads of all queues, so the user must read all content, and have an operator key here.
     """
     publisher = ctx.app_state.publishing
-    if publisher.explain_missing_key("operator", ctx.me.id):
+    if not ctx.reads_all or publisher.explain_missing_key("operator", ctx.me.id):
         return None
     return publisher.get_suggestions(ctx.policy.bundle, refresh=refresh)
 
@@ -59,7 +59,9 @@ def show_suggestions(ctx: RequestContext) -> Response:
     texts = collect_draft_files(ctx, Draft())
     suggestions = status.report.suggestions if status and status.report else ()
     shown = [_describe(suggestion, texts) for suggestion in suggestions]
-    return ctx.render("policy_suggestions.html", result=status, suggestions=shown, wording=wording)
+    return ctx.render(
+        "policy_suggestions.html", result=status, suggestions=shown, wording=wording, reads_all=ctx.reads_all
+    )
 
 
 def add_to_draft(ctx: RequestContext) -> Response:

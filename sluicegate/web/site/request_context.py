@@ -206,6 +206,11 @@ class RequestContext:
         return self.policy.desk.probes.rate > 0 or bool(self.app_state.desk.possible_probes(self.person.id))
 
     @property
+    def reads_all(self) -> bool:
+        """Whether the user may read the content of all jobs."""
+        return self.app_state.build_access(self.me.id).reads_all
+
+    @property
     def sees_all_results(self) -> bool:
         """Whether the user may see how each colleague did on probes."""
         return may_see_all_results(self.policy.desk, self.me.id)
