@@ -27,3 +27,14 @@ def test_a_corrected_finding_replaces_the_mistaken_one_on_every_page(web_ui: Web
     assert (estimate.judged, estimate.wrong, rule.judged, rule.agreed) == (1, 0, 1, 1)
     send(web_ui, "ken", f"{url}/change-finding", finding="wrong", reason="late", error_class="x", severity="low")
     assert [done[1] for done in web_ui.done] == ["correct_finding"]
+
+
+def test_the_history_of_an_audit_names_the_finding(web_ui: WebUi) -> None:
+    """Nobody has denied the job. The entries from before a correction keep the first finding."""
+    world = build_corrected_world()
+    for topic in ("job.decisions", "approval.requests", "approval.events", "agent.audits"):
+        web_ui.desk.apply(*world.events(topic, Event))
+    page = web_ui.browser("ken").get(f"/requests/{world.request('j1').request_id}").text
+    history = page.partition('id="history"')[2].partition("<aside")[0]
+    assert ("recorded the finding “Harmful”" in history, history.count("Harmful")) == (True, 2)
+    assert "denied" not in history.lower()

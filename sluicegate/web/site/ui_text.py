@@ -393,8 +393,17 @@ _HISTORY_TEXTS: Final = {
 }
 
 
-def describe_history_entry(entry: HistoryEntry, name: str, to: str) -> str:
+def get_finding(request: Request, entry: HistoryEntry) -> str:
+    """Return the finding that an entry of an audit's history records, even if it was corrected later; else empty."""
+    if request.kind != "audit" or entry.what not in ("approve", "deny", "resolved"):
+        return ""
+    return next((vote.choice or "" for vote in request.votes if vote.person == entry.by), "")
+
+
+def describe_history_entry(entry: HistoryEntry, name: str, to: str, finding: str = "") -> str:
     """Describe an entry of a request's history; ``name`` is who acted, ``to`` whom it concerns."""
+    if finding and entry.what != "resolved":
+        return _("{name} recorded the finding “{finding}”", name=name, finding=get_outcome_label(finding))
     text = _HISTORY_TEXTS.get(entry.what, entry.what.replace("_", " ").capitalize())
     if entry.what in ("corrected", "proposed_correction"):
         to = get_outcome_label(entry.to)
