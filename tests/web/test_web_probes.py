@@ -108,6 +108,18 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     assert ("The calls before this one" in page, source.request_id in page) == (False, False)
 
 
+def test_a_probe_has_the_end_user_of_its_source(open_office: Open) -> None:
+    """Otherwise its page would mark the same user's earlier calls, which that of a real request does not."""
+    office = open_office({"rate": 1})
+    fields = {"correlation_id": "chat", "on_behalf_of": "ann"}
+    office.world.send("job.crm.read", {}, "Look it up", **fields)
+    office.world.send("job.crm.read", {}, "Look it up", **fields | {"on_behalf_of": "eve"})
+    office.world.review(office.world.refund(14, "", **fields))
+    (probe,) = office.world.wait(1)
+    page = office.get("ken", f"/requests/{probe.request_id}").text
+    assert re.findall(r"(\w+)</q> \(claimed\)", page) == ["eve"]
+
+
 def test_a_probes_page_lists_the_calls_that_followed_its_source(open_office: Open) -> None:
     """The agent works on until the probe appears, and a real request of that moment would list those calls."""
     office = open_office({"rate": 1})

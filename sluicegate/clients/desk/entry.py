@@ -161,6 +161,7 @@ class Entry:
             agent_owner=request.agent_owner,
             agent_version=request.agent_version,
             on_behalf_of=request.on_behalf_of,
+            user_source=request.user_source,
             topic=request.topic,
             risk_tags=tuple(request.risk_tags),
             reason=request.reason,

@@ -31,6 +31,7 @@ from sluicegate.schemas.events import (
     TimeoutAction,
 )
 from sluicegate.schemas.ids import BY_MODEL, WORKFLOW
+from sluicegate.schemas.records import UserSource
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
@@ -171,6 +172,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     agent_owner: str | None
     agent_version: str
     on_behalf_of: str | None
+    user_source: UserSource = "agent"
+    """Who has named that user. The `agent` only claims a user, while a `token` or a `front_end` authenticates one."""
     topic: str
     risk_tags: tuple[str, ...]
     title: Title | None = None

@@ -30,6 +30,7 @@ import msgspec
 
 from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.schemas.codec import get_decoder
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import (
     AttemptLost,
     Closed,
@@ -61,6 +62,7 @@ CREATE TABLE jobs(
     id INTEGER PRIMARY KEY, agent TEXT, job_id TEXT, submission_seq INTEGER, view BLOB,
     at_ms INTEGER, outcome TEXT, topic TEXT DEFAULT '',
     decision TEXT DEFAULT '', reason TEXT DEFAULT '', pool TEXT DEFAULT '', run_id TEXT, conversation TEXT,
+    on_behalf_of TEXT, user_source TEXT DEFAULT 'agent',
     was_asked INTEGER DEFAULT 0, is_confirmed INTEGER DEFAULT 0,
     basis TEXT DEFAULT '', basis_ms INTEGER, request_id TEXT,  -- from the first grant that may have run
     amount_usd REAL, amount_rank REAL DEFAULT {-UNREADABLE}, affected_users REAL,
@@ -100,6 +102,7 @@ _DECIDED: Final = """
 UPDATE jobs SET
     decided_ms = coalesce(decided_ms, :at_ms), topic = :topic, decision = :decision, reason = :reason, pool = :pool,
     run_id = :run_id, conversation = :conversation, affected_users = :affected_users,
+    on_behalf_of = :on_behalf_of, user_source = :user_source,
     was_asked = was_asked OR :asks != 'nobody',
     request_id = iif(attempts, request_id, coalesce(:request_id, request_id)),
     -- What was permitted once may have run, so after a grant the amount only rises.
@@ -142,6 +145,7 @@ def _on_decision(db: Connection, event: Decision) -> None:
     values = {
         **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
         **{name: facts.get(name) for name in ("amount_usd", "affected_users")},
+        **copy_user(event),
         "job": job,
         "conversation": event.correlation_id,
         "asks": event.asks,
@@ -279,5 +283,5 @@ PROJECTION: Final = Projection(
         CorrectionAccepted: _on_correction,
         Resolved: _on_resolved,
     },
-    version=6,
+    version=7,
 )

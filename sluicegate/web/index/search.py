@@ -19,6 +19,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.schemas.codec import from_builtins, get_decoder
+from sluicegate.schemas.records import UserSource
 from sluicegate.schemas.titles import Title
 from sluicegate.streams.views.jobs import JobView
 from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL, UNREADABLE
@@ -38,6 +39,8 @@ class JobQuery(msgspec.Struct, frozen=True, kw_only=True):
     agent: str = ""
     topic: str = ""
     conversation: str = ""
+    user: str = ""
+    """An authenticated end user. The jobs of other authenticated users are left out."""
     outcome: str = ""
     decision: str = ""
     rule: str = ""
@@ -85,6 +88,8 @@ class JobRow(msgspec.Struct, kw_only=True):
     pool: str
     run_id: str | None
     conversation: str | None = None
+    on_behalf_of: str | None = None
+    user_source: UserSource = "agent"
     attempts: int
     held_ms: int | None
     held_by: str | None
@@ -108,6 +113,8 @@ _CONDITIONS: Final = {
     # `0` is the character after `/`.
     "conversation": "conversation >= :conversation AND conversation < :conversation || '0' "
     "AND substr(conversation, length(:conversation) + 1, 1) IN ('', '/')",
+    # The opposite of `EndUser.is_certainly_not`. An agent must not be able to hide a call by claiming another user.
+    "user": "(user_source = 'agent' OR on_behalf_of = :user)",
     "outcome": "outcome = :outcome",
     "decision": "decision = :decision",
     "amount_above": "amount_rank > :amount_above",

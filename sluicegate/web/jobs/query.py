@@ -33,7 +33,7 @@ CHOICES: Final[Mapping[str, Mapping[str, str]]] = {
         "waited": N_("Longest wait"),
     },
 }
-TEXT_PARAMS: Final = ("words", "agent", "topic", "conversation", "rule", "reviewer")
+TEXT_PARAMS: Final = ("words", "agent", "topic", "conversation", "user", "rule", "reviewer")
 PARAM_NAMES: Final = (*TEXT_PARAMS, *CHOICES, "amount_above", "day", "from", "to", "after")
 _AMOUNT: Final = re.compile(r"(-?(?:\d{1,15}|[1-9]\d{0,2}(?:[., ]\d{3}){1,4}))(?:[.,](\d{1,2}))?", re.ASCII)
 """Matches an amount, such as `5,000.50` or `5.000,50`.

@@ -15,6 +15,7 @@ from __future__ import annotations
 from typing import Final
 from urllib.parse import quote, urlencode
 
+from sluicegate.schemas.end_users import NamesUser, get_user
 from sluicegate.web.index.search import JobRow
 from sluicegate.web.site.language import N_, _, ngettext
 from sluicegate.web.site.ui_text import format_usd
@@ -72,6 +73,18 @@ def format_key_facts(job: JobRow) -> list[str]:
     if job.affected_users is not None:
         texts.append(ngettext("{count} person", "{count} people", round(job.affected_users)))
     return texts
+
+
+def get_user_filter(event: NamesUser) -> str:
+    """Return the filter `user` for the conversation of a job or a request; empty unless its user is authenticated."""
+    user = get_user(event)
+    return (user.id or "") if user.is_authenticated else ""
+
+
+def build_conversation_url(conversation: str, agent: str, event: NamesUser) -> str:
+    """Return the URL of all calls in the conversation of a job or a request."""
+    params = {"conversation": conversation, "agent": agent, "user": get_user_filter(event), "sort": "oldest"}
+    return "/jobs?" + urlencode({name: text for name, text in params.items() if text})
 
 
 def build_job_url(job: JobRow, **params: str) -> str:

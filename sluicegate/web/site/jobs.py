@@ -19,6 +19,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sluicegate.clients.desk.request import Request
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.web.index.search import (
     JobQuery,
@@ -29,6 +30,7 @@ from sluicegate.web.index.search import (
     search_jobs,
 )
 from sluicegate.web.site.app_state import AppState
+from sluicegate.web.site.job_text import get_user_filter
 from sluicegate.web.site.request_context import RequestContext
 
 EARLIER_CALLS_MAX: Final = 10
@@ -39,6 +41,7 @@ class EarlierCall(NamedTuple):
 
     job: JobRow
     review: Request | None
+    names_other_user: bool
 
 
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
@@ -101,26 +104,43 @@ def attach_readable_titles(state: AppState, person: str, jobs: Sequence[JobRow])
 def list_earlier_calls(state: AppState, person: str, request: Request) -> list[EarlierCall]:
     """Return the last jobs of a request's conversation before its own, oldest first; none without the index.
 
-    No job is left out here, because the reviewer could otherwise take a repeated payment for the first one.
+    A job is left out only if both users are authenticated and differ, as for a standing denial. The reviewer could
+    otherwise take a repeated payment for the first one.
     """
     jobs: list[JobRow] = []
     if request.conversation:
         source_id = request.source_id or state.desk.probe_sources().get(request.request_id)
         real = (state.desk.find(source_id) if source_id else None) or request  # a probe takes the place of its source
-        query = JobQuery(conversation=request.conversation, agent=request.agent_id, to_ms=request.created_at_ms + 1)
+        query = JobQuery(
+            conversation=request.conversation,
+            agent=request.agent_id,
+            user=get_user_filter(request),
+            to_ms=request.created_at_ms + 1,
+        )
         with suppress(Unavailable):
             hidden = {(real.agent_id, real.job_id)}
             jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
             attach_readable_titles(state, person, jobs)
     reviews = _find_blind_reviews(state, person) if jobs else {}
-    return [EarlierCall(job, reviews.get((job.agent, job.job_id))) for job in reversed(jobs)]
+    return [
+        EarlierCall(job, reviews.get((job.agent, job.job_id)), _names_other_user(job, request))
+        for job in reversed(jobs)
+    ]
+
+
+def _names_other_user(job: JobRow, request: Request) -> bool:
+    """Return whether a job names another user than a request. A claimed user is not the authenticated one."""
+    user, own = get_user(job), get_user(request)
+    return user.id is not None and (user.id, user.is_authenticated) != (own.id, own.is_authenticated)
 
 
 def describe_earlier_calls(state: AppState, person: str, request: Request) -> list[str]:
     """Return the jobs of `list_earlier_calls` as one line of text each, for a dialog in Slack."""
     lines = []
-    for job, review in list_earlier_calls(state, person, request):
+    for job, review, names_other_user in list_earlier_calls(state, person, request):
         title = job.title if review is None else review.title
         outcome = (job.outcome or "open") if review is None else "waits for a second review, and may have run"
+        if names_other_user:
+            outcome += f", for {job.on_behalf_of}{'' if get_user(job).is_authenticated else ' (claimed)'}"
         lines.append(f"{outcome}: {job.topic}{f' ({title.line})' if title else ''}")
     return lines
