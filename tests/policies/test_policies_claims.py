@@ -107,7 +107,7 @@ SURE: Final = rule("sure", "allow", confidence_above=0.9)
 )
 def test_a_high_confidence_replaces_only_a_fallback(later: Json, other: Json, expected: list[str]) -> None:
     """That also holds for what rules in observe mode would have decided."""
-    facts = {"amount_usd": 900, "confidence": 1.0}
+    facts: Json = {"amount_usd": 900, "confidence": 1.0}
     assert list_rules(judge(compile_policy(a=[SURE, later], b=[other]), **facts)) == expected
     observing = compile_policy(a={"mode": "observe", "rules": [SURE, later]}, b=[other])
     assert list_rules(judge(observing, **facts).observed) == expected

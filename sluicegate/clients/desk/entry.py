@@ -18,6 +18,7 @@ import msgspec
 
 from sluicegate.clients.desk.permits import build_scopes
 from sluicegate.clients.desk.request import Claim, Look, Request, SealedTexts
+from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import ApprovalRequest, Sealed
 from sluicegate.schemas.ids import BY_MODEL, RUN_BY_AGENT
 from sluicegate.schemas.titles import Title, open_title
@@ -160,8 +161,7 @@ class Entry:
             agent_id=request.agent_id,
             agent_owner=request.agent_owner,
             agent_version=request.agent_version,
-            on_behalf_of=request.on_behalf_of,
-            user_source=request.user_source,
+            **copy_user(request),
             topic=request.topic,
             risk_tags=tuple(request.risk_tags),
             reason=request.reason,
