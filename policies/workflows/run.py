@@ -50,10 +50,8 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     """For an action: the approval step that its intent asks for. The action is ``asked`` until people answer."""
     is_approved: bool = False
     """Whether people have approved the step. For an action, that also covers its retries under ``retry``."""
-    approved_constraints: str | None = None
-    """For an action: the constraints, as JSON, with which reviewers have let it run. They also bind its retries."""
-    is_edited: bool = False
-    """For an action: a reviewer has changed its payload. A retry would have the original one, so there is none."""
+    is_corrected: bool = False
+    """For an action: reviewers have edited or limited its job. A retry would lack their changes, so there is none."""
     has_timed_out: bool = False
     is_unclear: bool = False
     """For a condition: whether its expressions have not chosen a branch."""

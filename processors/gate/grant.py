@@ -123,6 +123,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         title=job.judged.title,
         runner_id=runner_id,
         after_lost_attempt=job.attempt.lost,
+        is_corrected=job.approval.is_tightened or bool(job.approval.edits),
         may_be_audited=job.sample is not None,
     )
     route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)

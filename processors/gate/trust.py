@@ -248,13 +248,14 @@ def _apply_event(
     terms = ctx.control.policy.autonomy
     if terms is not None:
         event = TrustEvent(ctx.at_ms * 1_000, kind)
-        # An open request for a promotion shows the record without this event. After a finding, a new request replaces
-        # it if the promotion is still earned. Failures can be too frequent for that, so they only end it if it is not.
-        if kind in ("found_wrong", "found_harmful"):
-            _withdraw_promotion(ctx, trust, "a job was found wrong since")
+        # An open request for a promotion shows the record without this event. After a person's no, a new request
+        # replaces it if the promotion is still earned. Failures can be too frequent for that, so they end the request
+        # only if it is not.
+        if kind in ("objected", "found_wrong", "found_harmful"):
+            _withdraw_promotion(ctx, trust, "a person has objected to a job since")
         for change in terms.apply_event(trust, event, job, terms.slice_micros):
             _journal_level_change(ctx, trust, domain, change, job_id=job_id, by=by)
-        if kind in ("objected", "failed") and trust.request_id and (unmet := terms.find_unmet_criterion(trust)):
+        if kind == "failed" and trust.request_id and (unmet := terms.find_unmet_criterion(trust)):
             _withdraw_promotion(ctx, trust, unmet)
     ctx.put(_entry_name(domain), trust)
 

@@ -174,7 +174,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         ask=None if approval is None else _build_ask(loaded, approval, job_id, step.retry.attempts),
         correlation_id=loaded.start.correlation_id,
         tenant=ctx.control.tenant,
-        constraints=loaded.run.steps[act.step].approved_constraints or _to_json(dict(step.constraints)).decode(),
+        constraints=_to_json(dict(step.constraints)).decode(),
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
     earlier, active = loaded.guards.list_given(step) or loaded.guards.list_owed(step), ctx.control.state.active

@@ -36,6 +36,7 @@ from sluicegate.processors.base.context import (
     get_decider,
 )
 from sluicegate.processors.gate.limits import check_envelope
+from sluicegate.processors.outputs.state import BREACH
 from sluicegate.processors.workflows.effects import apply_effects, report_denial
 from sluicegate.processors.workflows.parents import PARENTS_TIMER, PENDING_ENTRY, PendingTrigger, ask_about_parents
 from sluicegate.processors.workflows.state import (
@@ -369,8 +370,7 @@ def _on_granted(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt:
     state = loaded.run.steps[name]
     if state.approval is not None and event.queue is not None:
         update_queues(loaded, state.approval, [event.queue], {})
-    if any(entry.kind == "reviewers" for entry in event.basis):
-        state.approved_constraints, state.is_edited = event.constraints, event.submitted_hash is not None
+    state.is_corrected = event.is_corrected
     return machine.granted(name, attempt)
 
 
@@ -388,7 +388,7 @@ def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
             attempt,
             "failed",
             event.reason or "the worker reported a failure",
-            can_retry=_is_repeat_safe(loaded, name),
+            can_retry=event.rule != BREACH and _is_repeat_safe(loaded, name),
         )
     if not is_accepted and previous is None:
         ctx.delete(entry_name)
@@ -398,7 +398,10 @@ def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
 
 
 def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Closed) -> bool:
-    """Handle a job that ended without a result. It may be retried if it never ran or certainly failed."""
+    """Handle a job that ended without a result. It may be retried only if no worker has started it.
+
+    Such a job fails only by exceeding a limit, and the next attempt would exceed the same one.
+    """
     if event.outcome == "succeeded":
         return False
     if event.outcome == "unknown":
@@ -408,7 +411,7 @@ def _on_closed(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
         report_denial(loaded, approval, event)
     loaded.is_silence_enough = event.is_silence_enough
     step_outcomes: dict[str, StepOutcome] = {"denied": "denied", "expired": "expired", "withdrawn": "withdrawn"}
-    can_retry = event.outcome in ("failed", "lapsed") and not event.is_refused and _is_repeat_safe(loaded, name)
+    can_retry = event.outcome == "lapsed" and _is_repeat_safe(loaded, name)
     reason = event.reason or f"the job ended as `{event.outcome}`"
     if event.outcome == "unknown" and event.reason:
         reason = f"the job ended as `unknown`: {event.reason}"
@@ -421,7 +424,7 @@ def _is_repeat_safe(loaded: LoadedRun, name: str) -> bool:
     After a lost attempt, the next attempt often fails because the lost one did take effect. The person who approved
     that second attempt did not approve a third, so the action is retried only if the policy marks it as safe to retry.
     """
-    if loaded.run.steps[name].is_edited:
+    if loaded.run.steps[name].is_corrected:
         return False
     if not loaded.run.steps[name].is_effect_unknown:
         return True

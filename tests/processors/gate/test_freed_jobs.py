@@ -129,6 +129,14 @@ def test_a_denial_withdraws_a_promotion_that_is_no_longer_earned() -> None:
     assert (ended.kind, ended.outcome, world.verify().faults) == ("level", "withdrawn", [])
 
 
+def test_a_denial_replaces_a_promotion_that_is_still_earned() -> None:
+    """The new request has the denial."""
+    world = create_reader()
+    for answer in ("approve", "approve", "approve", "approve", "deny"):
+        pay(world, answer)
+    assert (get_record(world)["denied_or_corrected"], world.verify().faults) == (1, [])
+
+
 @pytest.mark.parametrize(("good_jobs", "errors"), [(0, []), (4, [1])])
 def test_a_finding_replaces_a_waiting_promotion(good_jobs: int, errors: list[int]) -> None:
     """The sign-off went on saying "0 errors". If the promotion is still earned, a new request has the true counts."""

@@ -22,26 +22,35 @@ def fail(world: ChainWorld, job_id: str) -> None:
     world.advance(5)
 
 
-def test_a_retry_keeps_the_reviewers_limit() -> None:
+@pytest.mark.parametrize(("limits", "retries"), [(LIMIT, 0), ("{}", 1)])
+def test_a_job_that_a_reviewer_has_limited_is_not_retried(limits: str, retries: int) -> None:
     """The second attempt asked nobody and had no limit, so it paid 60,000 USD."""
     world = ChainWorld(flow=flow(APPROVAL | {"route": "treasury"}, RETRIED))
     step = f"{world.begin(60_000)}/s1"
-    world.decide(f"{step}/1", "approve", "tess", constraints=LIMIT)
-    for attempt in (1, 2):
-        fail(world, f"{step}/{attempt}")
-        assert json.loads(world.grants(f"{step}/{attempt + 1}")[0].constraints) == json.loads(LIMIT)
+    world.decide(f"{step}/1", "approve", "tess", constraints=limits)
+    fail(world, f"{step}/1")
+    assert len(world.grants(f"{step}/2")) == retries
     world.check_evidence()
 
 
-def test_a_job_that_exceeds_its_limit_is_not_retried() -> None:
-    """The next attempt would exceed the same limit."""
-    world = ChainWorld(flow=flow(APPROVAL | {"route": "treasury"}, RETRIED))
-    job_id = f"{world.begin(60_000)}/s1/1"
-    world.decide(job_id, "approve", "tess", constraints=LIMIT)
-    (grant,) = world.grants(job_id)
-    refusal: dict[str, Any] = {"granted_seq": grant.granted_seq, "code": "constraint_exceeded", "message": "too much"}
-    world.write_unsigned("job.starts", grant.agent_id, ev.GrantRefused(**ids(grant), worker_id="w1", **refusal))
+@pytest.mark.parametrize("how", ["refused", "overran", "breached"])
+def test_a_job_that_exceeds_a_limit_is_not_retried(how: str) -> None:
+    """The next attempt would exceed the same limit, after it has spent the same budget again."""
+    world = ChainWorld(flow=flow(RETRIED | {"constraints": json.loads(LIMIT)}))
+    (grant,) = world.grants(job_id := f"{world.begin(60_000)}/s0/1")
+    worker: dict[str, Any] = {**ids(grant), "worker_id": "w1"}
+    reports = {
+        "refused": ev.GrantRefused(**worker, granted_seq=grant.granted_seq, code="constraint_exceeded", message="no"),
+        "overran": ev.Ended(**worker, outcome="overran"),
+        "breached": ev.Breached(**worker, constraint="max_amount_usd", detail="too much", prevented=True),
+    }
+    if how != "refused":
+        world.start(grant)
+    world.write_unsigned("job.starts", grant.agent_id, reports[how])
     world.run()
+    if how == "breached":
+        world.finish(grant, succeeded=False)
+        world.decide(job_id, "approve", choice="release")
     assert [one.outcome for one in world.events("workflow.runs", ev.RunEnded)] == ["failed"]
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import operator
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -64,6 +65,7 @@ class _LogIndex:
         self.intents: dict[tuple[int, int], Intent] = {}
         self.answers: Counter[tuple[int, int]] = Counter()
         self.decisions: dict[str, list[Decision]] = defaultdict(list)
+        self._levels: dict[str, list[int]] = {}
         self.granted: Counter[Key] = Counter()
         self.grants: Counter[Key] = Counter()
         self.starts: Counter[Key] = Counter()
@@ -96,8 +98,14 @@ class _LogIndex:
         elif isinstance(event, AttemptEnded):
             self.lost[event.job_id, event.attempt] += 1
 
+    def _follows_demotion(self, decision: Decision) -> bool:
+        """Return whether a job is judged again, before a further attempt, because one of its levels has fallen."""
+        levels = [one or 0 for one in (decision.level, *(agent.level for agent in decision.earlier_agents))]
+        before, self._levels[decision.job_id] = self._levels.get(decision.job_id, levels), levels
+        return bool(self.granted[decision.job_id, 1]) and any(map(operator.lt, levels, before))
+
     def _put_decision(self, event: Any) -> None:
-        first = isinstance(event, Decision) and event.again_after is None
+        first = isinstance(event, Decision) and event.again_after is None and not self._follows_demotion(event)
         if first:
             self.decisions[event.job_id].append(event)
         if isinstance(event, (Repeated, Refused, Held)) or first:

@@ -104,6 +104,8 @@ class _Replay:
 
     def _apply_trust_event(self, at_ms: int, word: TrustEventKind, job_id: str | None) -> None:
         job = None if job_id is None else self._jobs[job_id]
+        if word in ("found_wrong", "found_harmful"):  # a finding withdraws the request, whose counts are now too good
+            self._open = self.score.requested_level = None
         for change in self._terms.apply_event(self.score, TrustEvent(at_ms * 1_000, word), job):
             self.changes.append(change)
             if change.change != "requested":
@@ -111,6 +113,8 @@ class _Replay:
             number = len(self.changes)
             asked = change.change == "requested" and number <= len(self._recorded_changes)
             self._open = self._recorded_changes[number - 1].request_id if asked else None
+        if word == "failed" and self._terms.find_unmet_criterion(self.score):
+            self._open = self.score.requested_level = None
 
     def _derive_trust_events(
         self, event: Decision | Closed | Noted | BreachRecorded

@@ -311,7 +311,7 @@ class CrashWorld:
                 self.runs.ended += 1
             elif isinstance(event, (Decision, Closed)) and event.agent_id.startswith(WORKFLOW):
                 continue
-            elif isinstance(event, Decision):
+            elif isinstance(event, Decision) and event.cause.topic != "job.results":  # not after a lost attempt
                 self.decided += 1
                 self.permitted += event.decision != "DENY"
                 self.load.open[event.agent_id] -= 1

@@ -124,7 +124,13 @@ class Checker:
             job, cause = (event["agent_id"], event["job_id"]), self.cause(event)
             self.decided[job].append(event)
             is_passed_on = cause and cause["name"] == "Resolution" and cause["event"].get("is_passed_on")
-            if event["again_after"] is None and not is_passed_on:
+            levels = [
+                [one["level"] or 0 for one in (decision, *decision["earlier_agents"])]
+                for decision in self.decided[job][-2:]
+            ]
+            is_demoted = any(now < before for before, now in zip(levels[0], levels[-1], strict=False))
+            is_again = is_passed_on or (is_demoted and cause and cause["name"] != "Intent")
+            if event["again_after"] is None and not is_again:
                 firsts[job] += 1
                 if firsts[job] > 1:
                     self.fault(record, "a second decision for one intent")
