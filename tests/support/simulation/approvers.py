@@ -17,7 +17,7 @@ LIMITS: Final = (("treasury", 10_000), ("managers", 500), ("clerks", 100))
 RATES: Final = {"USD": 1, "EUR": 2}
 SUMS: Final = ("amount_usd_30d", "amount_usd_30d_over_tenant")
 STEPS: Final = 12
-DAILY_USD_MAX: Final = 6_100
+DAILY_USD_MAX: Final = 700
 DAY_MS: Final = 86_400_000
 
 
@@ -49,7 +49,8 @@ class Office:
         self.has_window, self.has_doubt_layer, self.is_by_contract = (dice.random() < 0.5 for _ in range(3))
         self.payments: dict[str, Payment] = {}
         self.is_renamed = False
-        self.daily_sum = (None, "amount_usd_24h", "amount_usd_24h_over_tenant")[seed % 3]
+        self.daily_sum = {1: "amount_usd_24h", 2: "amount_usd_24h_over_tenant"}.get(seed % 8)
+        """The sum that a daily limit tests. With such a limit, payments are small and can wait for days."""
         now = f"2027-01-{dice.choice(['07', '08', '09'])}T{dice.choice(['10:00', '16:58'])}+01:00"
         self.world = FinanceWorld(now, **self._write_policy())
 
@@ -57,6 +58,8 @@ class Office:
         dice = self.dice
         keys: Json = {"timeout_sec": dice.choice([3_600, 86_400]), "on_timeout": dice.choice(["approve", "deny"])}
         keys["working_hours"] = dice.random() < 0.3
+        if self.daily_sum:
+            keys["timeout_sec"] = 7 * 86_400
         routes = [({"amount_usd_above": limit}, queue) for queue, limit in LIMITS]
         limits = [ask(f"above-{match['amount_usd_above']}", match, route=queue, **keys) for match, queue in routes]
         if self.is_by_contract:
@@ -84,6 +87,8 @@ class Office:
     def _pay(self) -> None:
         dice, world = self.dice, self.world
         amount, currency = dice.choice([40, 150, 400, 6_000, 60_000]), dice.choice(["USD", "USD", "EUR", "CHF"])
+        if self.daily_sum:
+            amount, currency = min(amount, 400), "USD"
         claims: Any = dice.choice([{}, {}, {"confidence": 0.2}, {"risk_tags": ["urgent"]}])
         user = dice.choice([None, None, "mona", "tess"])
         job_id = world.pay(dice.choice([amount, f"{amount}.00"]), currency, on_behalf_of=user, **claims)
@@ -96,13 +101,12 @@ class Office:
 
     def act(self) -> None:
         dice, world, waiting = self.dice, self.world, self._list_open()
-        kind = (
-            dice.choice(["pay", "pay", "approve", "approve", "approve", "deny", "wait", "rename"]) if waiting else "pay"
-        )
+        kinds = ["pay", "pay", "approve", "approve", "approve", "deny", "wait", "rename"]
+        kind = dice.choice([*kinds, "pay", "wait", "wait"] if self.daily_sum else kinds) if waiting else "pay"
         if kind == "pay":
             self._pay()
         elif kind == "wait":
-            world.wait(dice.choice([0.1, 2, 25]))
+            world.wait(dice.choice([2, 23, 26] if self.daily_sum else [0.1, 2, 25]))
         elif kind == "rename" and not self.is_renamed:
             self.is_renamed = True
             world.rename(dice.choice(LIMITS)[0], "renamed")
