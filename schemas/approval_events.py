@@ -39,6 +39,7 @@ from sluicegate.schemas.records import (
     Journal,
     JudgedTags,
     Level,
+    LookedUpTexts,
     ModelId,
     OfferedScopes,
     OutputHash,
@@ -62,6 +63,7 @@ from sluicegate.schemas.records import (
     Severity,
     SubmissionSeq,
     Tenant,
+    TextFinding,
     Threshold,
     TimeoutAction,
     Unlocks,
@@ -131,6 +133,8 @@ class ApprovalRequest(Event, kw_only=True):
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     facts: Annotated[list[Fact], "the facts that the decision used"] = []
+    looked_up: LookedUpTexts | None = None
+    findings: Annotated[list[TextFinding], "what was found in the payload's outbound text"] = []
     effects: Annotated[
         Sealed | None, "JSON list of what the gate has read in the arguments, and of unknown targets; encrypted"
     ] = None

@@ -7,6 +7,7 @@ from sluicegate.schemas.chain_events import *
 from sluicegate.schemas.control_events import *
 from sluicegate.schemas.desk_events import *
 from sluicegate.schemas.job_events import *
+from sluicegate.schemas.lookup_events import *
 from sluicegate.schemas.permit_events import *
 from sluicegate.schemas.probe_events import *
 from sluicegate.schemas.records import *
@@ -14,7 +15,7 @@ from sluicegate.schemas.tree_events import *
 from sluicegate.schemas.trust_events import *
 from sluicegate.schemas.workflow_events import *
 
-READING_EVENTS: Final = (Decision, Held, Compared)
+READING_EVENTS: Final = (Decision, Held, Compared, LookupAwaited)
 """The subclasses of `ReadingEvent`."""
 EVENT_TYPES: Final[dict[str, type[Event]]] = {
     name: kind

@@ -47,6 +47,7 @@ from sluicegate.schemas.records import (
     Journal,
     JudgedTags,
     Level,
+    LookedUpTexts,
     Observed,
     OfferedScopes,
     OnBehalfOf,
@@ -207,13 +208,14 @@ class Decision(ReadingEvent, kw_only=True):
     decision: DecisionKind
     asks: Asked = "nobody"
     rules: Annotated[list[RuleRef], "the rules that determined the decision"] = []
-    facts: Annotated[list[Fact], "the facts that the decision used"] = []
+    facts: Annotated[list[Fact], "the facts that the decision used; looked-up ones are only in `PrivateFacts`"] = []
     missing: Annotated[list[str], "names of facts that a rule needed and that were absent"] = []
     errors: Annotated[list[RuleError], "rules that could not be evaluated"] = []
     constraints: Annotated[str, "constraints of the grant, or the widest a reviewer may grant, as canonical JSON"] = (
         "{}"
     )
     reason: Reason
+    message: Annotated[str, "the fixed messages for the model of the rules that certainly match"] = ""
     policy_snapshot: PolicySnapshot
     policy_digest: PolicyDigest
     pool: Pool
@@ -445,6 +447,10 @@ class Grant(Event, kw_only=True):
     amount_usd: Annotated[float | None, "the amount if the policy converts it from a currency; -1 if that failed"] = (
         None
     )
+    facts: Annotated[
+        list[Fact], "the looked-up facts on which the job was granted; a text has no value here, but in `looked_up`"
+    ] = []
+    looked_up: LookedUpTexts | None = None
     earlier_agent_ids: EarlierAgentIds = []
     starter_id: Annotated[str | None, "for a workflow's job: the agent that has started the run"] = None
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None

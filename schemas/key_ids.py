@@ -10,7 +10,7 @@ There are three forms:
 - ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` is the key of a quarantined output. ``<request>`` is 32 hex
   digits of the SHA-256 of the request id. Somebody who may read the job cannot read this output, but the output is
   erased with the job. What a worker returns is encrypted in the same way until it has been reviewed; ``<request>``
-  is then all zeros.
+  is then all zeros. For the texts that a lookup returns it is all `f`.
 - The key id of a workflow's step also ends in ``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the run's
   trigger. Steps hold copies of the trigger's data, so a step's key is derived from both keys. Erasing the trigger then
   makes every step unreadable at once, and nobody has to find the steps first.
@@ -41,6 +41,8 @@ MONTHS: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])")
 _REQUEST_DIGITS: Final = 32
 UNREVIEWED: Final = "0" * _REQUEST_DIGITS
 """The request part of the key with which a worker encrypts its output. No approval request has these digits."""
+LOOKED_UP: Final = "f" * _REQUEST_DIGITS
+"""The request part of the key for the texts that a lookup returns. The job's agent cannot get this key."""
 _KEY_ID_PATTERN: Final = re.compile(
     rf"(?P<tenant>[^/]+)/(?P<agent>[^/]+)/(?P<month>{MONTHS.pattern})/"
     rf"(?:(?P<job>[0-9a-f]{{{LEVELS}}})|"
@@ -126,6 +128,11 @@ def to_unreviewed_key_id(job_key_id: str) -> str:
     encrypted has an empty key id, which is returned unchanged.
     """
     return job_key_id and msgspec.structs.replace(parse_key_id(job_key_id), request=UNREVIEWED).text
+
+
+def to_lookup_key_id(job_key_id: str) -> str:
+    """Return the id of the key for the texts of a job's lookup; "" if the job is not encrypted. Raises SealingError."""
+    return job_key_id and msgspec.structs.replace(parse_key_id(job_key_id), request=LOOKED_UP).text
 
 
 def to_job_key_id(key_id: str) -> str:

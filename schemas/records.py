@@ -109,6 +109,7 @@ ConfirmationAnswer = Annotated[
     Literal["confirmed", "declined", "nobody", "prompted"],
     "the user's answer; `nobody` could be asked; `prompted`: the agent's host asks, and runs the job only after a yes",
 ]
+FactKind = Annotated[Literal["number", "boolean", "text"], "the type of a looked-up fact"]
 StopAnswer = Annotated[Literal["stopped", "already_finished", "unknown"], "what became of the attempt"]
 ModelAnswer = Annotated[
     Literal["approve", "pass", "error", "unseen"],
@@ -222,6 +223,9 @@ class Sealed(msgspec.Struct, kw_only=True):
 Payload = Annotated[Sealed, "arguments of the call as JSON, encrypted"]
 JobTitle = Annotated[Sealed, "what the job does, in one line for people, encrypted; null if its action has no title"]
 Context = Annotated[Sealed, "what the agent tells reviewers, encrypted; a claim"]
+LookedUpTexts = Annotated[
+    Sealed, "JSON with a lookup's text `facts`, `recipient`, `details` and `error`; the agent cannot get its key"
+]
 
 
 class Ancestor(msgspec.Struct, kw_only=True, frozen=True):
@@ -269,7 +273,8 @@ class Fact(msgspec.Struct, kw_only=True):
     source: Annotated[
         str,
         WORDING,
-        "`claimed`, `payload`, `condition` or `computed`; for an anomaly score `own`, `pooled` or `cold_start`",
+        "from the agent: `claimed`, `payload` or `condition`; from a lookup: `worker` or `application`; from the gate: "
+        "`computed`, and for an anomaly score `own`, `pooled` or `cold_start`",
     ]
     is_boolean: Annotated[bool, "whether 1 and 0 are true and false; rules and routes tell them from numbers"] = False
 
@@ -277,6 +282,16 @@ class Fact(msgspec.Struct, kw_only=True):
     def typed_value(self) -> float | bool | None:
         """The value as the policy saw it."""
         return self.value == 1 if self.is_boolean else self.value
+
+
+class TextFinding(msgspec.Struct, kw_only=True, frozen=True):
+    """Something in a text that a person must see before the text goes on. It names the place, and never the value."""
+
+    kind: Annotated[str, "class of the finding, such as `card` or `promise`"]
+    field: Annotated[str, "path of the text, such as `message.body`; empty if the finding is about no single text"] = ""
+    start: Annotated[int | None, "where it begins in the text, in Unicode code points; null for the whole value"] = None
+    end: Annotated[int | None, "where it ends, exclusive"] = None
+    scanner: Annotated[str, "name of the scanner that found it; empty for the built-in detectors"] = ""
 
 
 class Share(msgspec.Struct, kw_only=True):
@@ -425,6 +440,7 @@ class Reading(msgspec.Struct, kw_only=True):
 
     facts: Annotated[list[Fact], "the facts that the action declares, and the conditions on text"] = []
     tags: Annotated[list[str], "risk tags that were derived from the content, sorted"] = []
+    findings: Annotated[list[TextFinding], "the findings in outbound text; only `PrivateFacts` has them"] = []
     schema_violation: Annotated[str | None, WORDING, "how the payload breaks the schema of its action"] = None
     has_redaction_mark: Annotated[bool, "whether the payload repeats a mark that output review inserted"] = False
     call_hash: Annotated[str, "keyed hash of topic, arguments and folder; identical calls have the same one"] = ""

@@ -20,11 +20,16 @@ _SIGNATURE_ALGORITHMS: Final = ("EdDSA", "Ed25519")
 
 def peek_user(token: str) -> str | None:
     """Return the user that a token names, without verifying the token; None if it names nobody."""
+    return peek_claim(token, "user")
+
+
+def peek_claim(token: str, name: str) -> str | None:
+    """Return one claim of a token as text, without verifying the token; None if it has no such claim."""
     try:
-        user = json.loads(_decode_base64(token.split(".")[1]))["user"]
+        claim = json.loads(_decode_base64(token.split(".")[1]))[name]
     except (LookupError, TypeError, ValueError, RecursionError):
         return None
-    return None if user is None else str(user)
+    return None if claim is None else str(claim)
 
 
 def verify_claims(

@@ -16,6 +16,11 @@ import pytest
 
 from sluicegate import Agent, Monitor, Reviewer, Settings, Worker
 from sluicegate.clients.desk.request import Request
+from sluicegate.schemas.key_ids import job_key, to_lookup_key_id
+from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.keys.folder import load_agent_signer
+from sluicegate.streams.keys.keyrings import create_keyring
+from sluicegate.streams.keys.request import KeyRefused
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import WAIT_SEC, running_up
 from tests.support.waiting import until
@@ -29,11 +34,16 @@ agents:
   - { id: apprentice, owner: rosa, version: "1", key: { kind: hmac } }
 """,
     "reviewers.yaml": "people: [{ id: ken, name: Ken }, { id: rosa, name: Rosa }]",
-    "actions.yaml": 'actions: [{ topics: ["job.refund"], facts: { amount_usd: amount } }]',
+    "actions.yaml": """
+actions:
+  - { topics: ["job.refund"], facts: { amount_usd: amount } }
+  - { topics: ["job.mail"], lookup: { tier: text }, lookup_timeout_sec: 60, outbound: [body], scanners: [rivals] }
+""",
     "rules.yaml": """
 rules:
   - { id: deploys, match: { topics: ["job.deploy"] }, decision: require_approval }
   - { id: large-refunds, match: { topics: ["job.refund"], amount_usd_above: 100 }, decision: require_approval }
+  - { id: vip, match: { topics: ["job.mail"], tier: { one_of: [vip] } }, decision: require_approval }
   - { id: routine, match: { topics: ["*"] }, decision: allow }
 """,
     "autonomy.yaml": """
@@ -96,7 +106,9 @@ def company(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.Tem
     with ExitStack() as stack:
         folder = tmp_path_factory.mktemp("patterns")
         settings = stack.enter_context(running_up(broker, kafka_dir, folder, "patterns", write_policy)).settings()
-        worker = Worker(settings, handlers={"*": lambda call: call.payload})
+        worker = Worker(settings, handlers={"job.mail": lambda call: call.facts, "*": lambda call: call.payload})
+        worker.lookup("job.mail")(lambda call: {"tier": {"ann": "basic", "vera": "vip"}[call.payload["to"]]})
+        worker.scanner("rivals")(lambda call: [{"class": "rival"}] if "Globex" in call.texts["body"] else [])
         worker.start()
         stack.callback(worker.stop)
         supporter, apprentice = (stack.enter_context(Agent(settings, name)) for name in ("supporter", "apprentice"))
@@ -160,3 +172,18 @@ def test_output_review(company: Company) -> None:
     request = company.await_request(company.supporter, "output", held.job_id)
     assert company.ken.destroy(request.request_id, "not for this agent", timeout_sec=WAIT_SEC).status == "accepted"
     assert held.result(WAIT_SEC).value is None
+
+
+def test_a_letter_is_judged_on_looked_up_facts_and_read_before_it_is_sent(company: Company) -> None:
+    """A real worker answers in its sandbox, and the handler gets the facts. The agent cannot get their key."""
+    letters = [("ann", "Hello"), ("vera", "Hello"), ("ann", "Try Globex"), ("nobody", "Hello")]
+    routine, vip, rival, unknown = (submit(company.supporter, "job.mail", to=to, body=body) for to, body in letters)
+    assert routine.result(WAIT_SEC).value == {"tier": "basic"}
+    requests = [company.await_request(company.supporter, "intent", job.job_id) for job in (vip, rival, unknown)]
+    assert [request.rules[0] for request in requests] == ["rules/vip", "gate/outbound-rival", "gate/lookup-failed"]
+    company.approve(company.supporter, "intent", vip.job_id)
+    assert vip.result(WAIT_SEC).value == {"tier": "vip"}
+    key_id = to_lookup_key_id(job_key(company.settings.tenant, "supporter", now_ms(), vip.job_id).text)
+    assert company.ken.keys(requests[0].request_id).leaf(key_id)
+    with pytest.raises(KeyRefused):
+        create_keyring(company.settings, load_agent_signer(company.settings, "supporter")).leaf(key_id)

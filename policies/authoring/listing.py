@@ -117,7 +117,7 @@ def _find_undeclared_fact(rule: ListedRule, bundle: Bundle) -> DeadRuleCause | N
             continue
         if fact in _ALWAYS_DECLARED or fact in bundle.settings.between or test.fact in bundle.settings.between:
             continue
-        declaring = (topic for entry in bundle.actions.actions if fact in entry.facts for topic in entry.topics)
+        declaring = (topic for entry in bundle.actions.actions if fact in entry.declarations for topic in entry.topics)
         if not any(_has_overlap(topic, pattern) for topic in declaring for pattern in _get_topics(rule)):
             return DeadRuleCause("fact", fact)
     return None

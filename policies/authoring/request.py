@@ -76,7 +76,7 @@ def preview_request(
         permit=merge_permits(filter(None, limits)),
         user_confirms=action.pool == AGENT_POOL and can_user_confirm(policy, subject, reasons),
         first_reviewer=None if judgement.missing else find_first_reviewer(policy, subject, reasons),
-        editable=policy.get_editable_paths(judgement.rules),
+        editable=policy.get_editable_paths(judgement.rules, subject.topic),
     )
 
 

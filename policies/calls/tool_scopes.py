@@ -66,7 +66,7 @@ def list_tool_scopes(action: Action, topic: str, payload: Any, knowledge: Knowle
     tool = topic.rpartition(".")[2]
     # If the policy looks at arguments or parses code in them, the approval of one call says nothing about another.
     has_code = any(entry.kind in ("shell", "sql", "delete_path") for _, entry in action.effects)
-    if action.facts or action.text_facts or has_code:
+    if action.fact_names or action.text_facts or has_code:
         return ()
     if suggests_harm(tool, knowledge.risky_words) or names_live_system(topic):
         return ()

@@ -74,7 +74,9 @@ from sluicegate.policies.parsing.fields import (
 )
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.lookup_events import BY_APPLICATION
 from sluicegate.schemas.paths import ALL_ENTRIES, compile_path
+from sluicegate.schemas.records import FactKind
 
 THRESHOLDS_MAX: Final = 5
 """How many thresholds a rule may have."""
@@ -82,6 +84,11 @@ DOMAINS_MAX: Final = 16
 """How many domains may have their own levels."""
 HOURS_MAX: Final = 50
 """How many time-of-day facts (`between`) a bundle may define."""
+CONTACTS_MAX: Final = 200
+LOOKUP_FACTS_MAX: Final = 100
+SCANNERS_MAX: Final = 8
+RESERVED_ANSWER_KEYS: Final = ("details", "recipient")
+"""The keys in the answer of a lookup that are no facts."""
 REQUEST_KEYS: Final = (
     "route",
     "timeout_sec",
@@ -113,6 +120,8 @@ class Rule(StrictModel):
     """What the gate decides about a matching job."""
     reason: Text | None = None
     """The explanation that the agent and the reviewer see."""
+    message: Text | None = None
+    """A fixed text that the model is told if this rule holds or denies a job, so that it can tell its user why."""
     constraints: dict[str, Any] = {}
     """Limits for the job, such as `max_runtime_sec: 60`.
 
@@ -358,6 +367,8 @@ class BundleDocument(StrictModel):
 
     An action trusts such a program by naming it in `request_from`.
     """
+    contacts: Annotated[list[Text], Field(max_length=CONTACTS_MAX)] = []
+    """The company's own mail addresses, phone numbers and postal addresses, which review does not count as findings."""
 
 
 Currency = Annotated[str, Field(pattern=r"^[A-Z]{3}$")]
@@ -424,6 +435,31 @@ class FactEntry(StrictModel):
         return self.kind == "email" or (self.kind is not None and ALL_ENTRIES in compile_path(self.path))
 
 
+LookupSeconds = Annotated[float, Field(ge=1, le=600)]
+
+
+class ScannerEntry(StrictModel):
+    """A function of yours that adds findings to a review. A plain string is shorthand for `name`."""
+
+    name: Name
+    """The name under which workers register the function, with `@worker.scanner(NAME)`."""
+    pool: PoolName | None = None
+    """The pool that runs the scanner; by default the job's pool, or `default` if the agent runs the job itself."""
+    timeout_sec: LookupSeconds = 30
+    """Seconds that the scanner has. Without an answer in that time, the text is held for a person."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _expand_shorthand(cls, value: Any) -> Any:
+        return value if isinstance(value, dict) else {"name": value}
+
+    @model_validator(mode="after")
+    def _check_pool(self) -> Self:
+        if self.pool == AGENT_POOL:
+            raise InvalidValue("a scanner needs a worker", "name a pool of workers, or remove `pool`")
+        return self
+
+
 class ActionEntry(StrictModel):
     """What the policy knows about the jobs of some job topics."""
 
@@ -455,6 +491,19 @@ class ActionEntry(StrictModel):
     """A name by which approval requests and audit samples are routed to queues."""
     facts: dict[FactName, FactEntry] = {}
     """The values that rules can test, by name, such as `amount_usd`."""
+    lookup: Annotated[dict[FactName, FactKind], Field(max_length=LOOKUP_FACTS_MAX)] | None = None
+    """The facts that your function looks up before the job is judged, each as `number`, `boolean` or `text`."""
+    lookup_by: PoolName | None = None
+    """The pool that answers the lookup, or `application` to trust the program in which the agent runs.
+
+    The default is the job's pool, or `default` if the agent runs the job itself.
+    """
+    lookup_timeout_sec: LookupSeconds | None = None
+    """Seconds that the lookup has; by default 10. Without an answer in that time, a person is asked."""
+    outbound: list[ManyPath] = []
+    """The payload paths whose text leaves the company. The output policy reviews them before the job is granted."""
+    scanners: Annotated[list[ScannerEntry], Field(max_length=SCANNERS_MAX)] = []
+    """Functions of yours that also read the `outbound` text."""
     reversible: bool | None = None
     """Whether the action can be undone. `false` makes its approval requests high-risk by default."""
     audience: Literal["customer", "internal", "agent"] | None = None
@@ -538,6 +587,27 @@ class ActionEntry(StrictModel):
                 "`tool_definition` is not a JSON object", "let `sluicegate policy draft` write this entry"
             )
         return self
+
+    @model_validator(mode="after")
+    def _check_lookup(self) -> Self:
+        if self.lookup_by == AGENT_POOL:
+            raise InvalidValue(f"`{AGENT_POOL}` is not a pool of workers", f"write `lookup_by: {BY_APPLICATION}`")
+        return self
+
+    @property
+    def declarations(self) -> dict[str, FactEntry]:
+        """All facts that the entry declares. A looked-up fact has its name in place of a path."""
+        looked_up = {} if self.lookup is None else {**self.lookup, "lookup_failed": "boolean"}
+        kinds = {name: "text" if kind == "text" else None for name, kind in looked_up.items()}
+        return {
+            name: FactEntry.model_validate({"path": name, "kind": kind}) for name, kind in kinds.items()
+        } | self.facts
+
+    @property
+    def pools(self) -> set[str]:
+        """The pools that the entry names for its jobs, its lookup and its scanners."""
+        lookup_pool = AGENT_POOL if self.lookup_by == BY_APPLICATION else self.lookup_by
+        return {pool for pool in (self.effective_pool, lookup_pool, *(one.pool for one in self.scanners)) if pool}
 
     @model_validator(mode="after")
     def _check_stakes(self) -> Self:

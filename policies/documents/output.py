@@ -28,6 +28,8 @@ DATA_CLASSES: Final = ("credential", "card", "iban", "ssn", "email", "phone", "i
 """The classes that are redacted unless a rule says otherwise."""
 PHRASE_CLASSES: Final = ("promise", "legal_threat", "vip")
 """The classes that are allowed unless a rule says otherwise, because they are not secret."""
+MESSAGE_TAG: Final = "message_"
+"""With a class of phrases, the risk tag of a job whose incoming message has such a phrase."""
 REASONS: Final[Mapping[str, str]] = {
     "credential": "Credential detected",
     "card": "Payment data detected",

@@ -17,7 +17,6 @@ the output is quarantined. A failed review never releases anything.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -35,6 +34,7 @@ from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import RedactionDetail, SafetyDecision
+from sluicegate.schemas.text_fields import FIELD_NAME
 
 FIELDS_MAX: Final = 1_000
 """How many fields may be redacted; an output with more is quarantined."""
@@ -50,11 +50,6 @@ UNREAD_CLASS: Final = "unread content"
 """No policy can define this class, because its name has a space."""
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
-_FIELD_NAME: Final = re.compile(r"(?!.*[0-9]{4})[A-Za-z0-9_@$-]{0,64}")
-"""Matches a key that looks like a programmer's name for a field, such as `order_id`.
-
-Any other key may itself be data, such as a person's name, a file name or an account number.
-"""
 _TYPES: Final[Mapping[type, str]] = {
     dict: "object",
     list: "array",
@@ -412,7 +407,7 @@ class _OutputReviewer:
         for index, step in enumerate(path):
             if path[: index + 1] in self.sensitive_keys:
                 steps[index] = REDACTED
-            elif isinstance(step, str) and not _FIELD_NAME.fullmatch(step) and not self._is_named_by_rule(step):
+            elif isinstance(step, str) and not FIELD_NAME.fullmatch(step) and not self._is_named_by_rule(step):
                 steps[index] = f"#{ranks[index] + 1}"
         return format_json_path(steps)
 

@@ -67,6 +67,10 @@ TIMEOUT_ACTION_BY_TIER: Final[Mapping[RiskTier, TimeoutAction]] = {
 }
 AMOUNT: Final = "amount_usd"
 """The fact with the amount of money."""
+FAILED_LOOKUP: Final = "lookup-failed"
+"""The name of the gate's rule that asks a person if a lookup has failed."""
+OUTBOUND: Final = "outbound-"
+"""With the class of a finding in outbound text, the name of the gate's rule that asks a person about it."""
 _RuleKey = tuple[str, str, str]
 
 
@@ -418,7 +422,17 @@ class RequestPolicy:
 
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
         """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""
+        if is_review_rule(rule):
+            return RuleSettings(defers_to_rules=True, forbids_permit=True)
         return self._rules.get((rule.layer, rule.id, rule.content_hash), RuleSettings())
+
+
+def is_review_rule(rule: RuleRef) -> bool:
+    """Return whether a rule asks because a lookup has failed, or because outbound text has a finding.
+
+    Only people can meet such a rule. If the job's other rules name people, those are enough.
+    """
+    return rule.layer == "gate" and rule.id.startswith((FAILED_LOOKUP, OUTBOUND))
 
 
 def make_ask_rule(layer: str, name: str, reason: str, content: str) -> RuleRef:

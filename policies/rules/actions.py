@@ -27,9 +27,11 @@ from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.declared import DeclaredFact, TextFact, compile_fact
+from sluicegate.policies.rules.lookups import LOOKUP_TIMEOUT_SEC, LookupTerms, Scanner
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.lookup_events import BY_APPLICATION
 from sluicegate.schemas.paths import MISSING, compile_path, read_all, read_path
 
 DEFAULT_POOL: Final = "default"
@@ -61,6 +63,10 @@ class Action(msgspec.Struct, frozen=True):
     category: str | None = None
     facts: Mapping[str, DeclaredFact] = {}
     text_facts: Mapping[str, TextFact] = {}
+    lookup: LookupTerms | None = None
+    outbound: tuple[str, ...] = ()
+    scanners: tuple[Scanner, ...] = ()
+    """The scanners of the outbound text."""
     effects: tuple[tuple[PathSteps, EffectEntry], ...] = ()
     targets: tuple[tuple[PathSteps, TargetEntry], ...] = ()
     known_targets: tuple[str, ...] = ()
@@ -89,6 +95,20 @@ class Action(msgspec.Struct, frozen=True):
     """Whether a layer in observe mode lists the topic in `observed_topics`."""
     observed_fields: frozenset[str] = frozenset()
     """The `OBSERVABLE_FIELDS` that are only recorded. A field whose entry also covers unobserved topics is enforced."""
+
+    @property
+    def fact_names(self) -> tuple[str, ...]:
+        """The names of the numbers and booleans that it declares, whether from the payload or from its lookup."""
+        return (*self.facts, *(() if self.lookup is None else self.lookup.number_names))
+
+    @property
+    def needs_answers(self) -> bool:
+        """Whether its jobs wait for a lookup or a scanner before they are judged."""
+        return self.lookup is not None or bool(self.scanners)
+
+    def is_looked_up(self, fact: str) -> bool:
+        """Return whether a fact comes from its lookup, or follows from a fact that does."""
+        return self.lookup is not None and self.lookup.is_origin_of(fact)
 
     @property
     def trusts_front_end(self) -> bool:
@@ -137,9 +157,9 @@ class Actions:
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
         self._exchange_rates = document.exchange_rates
         self._cache: dict[str, Action] = {}
-        self.pools: tuple[str, ...] = tuple(
-            sorted({DEFAULT_POOL, *(entry.effective_pool for entry in document.actions if entry.effective_pool)})
-        )
+        self.pools = tuple(sorted({DEFAULT_POOL, *(pool for entry in document.actions for pool in entry.pools)}))
+        self.looked_up_facts = frozenset(name for entry in document.actions for name in entry.lookup or ())
+        self.has_scanners = any(entry.scanners for entry in document.actions)
 
     def for_topic(self, topic: str) -> Action:
         """Return the action of a topic, or the defaults when no entry matches."""
@@ -171,7 +191,7 @@ class Actions:
                 continue
             group = hash_topic_group(entry.topics)
             facts.update({name: compile_fact(fact, self._exchange_rates) for name, fact in entry.facts.items()})
-            groups.update({COUNT: group, **dict.fromkeys(entry.facts, group)})
+            groups.update({COUNT: group, **dict.fromkeys([*entry.facts, *(entry.lookup or ())], group)})
         schema = _get_first_value(matching, "payload_schema")
         target = _get_first_value(matching, "target")
         workspace = _get_first_value(matching, "workspace")
@@ -180,7 +200,11 @@ class Actions:
         failures_count = _get_first_value(matching, "failures_count")
         is_observed = self._are_observed(topic)
         only_reads = "read" in tags and tags.isdisjoint(("write", "delete", "destructive"))
+        outbound = tuple(sorted({path for entry in matching for path in entry.outbound}))
         return Action(
+            lookup=_compile_lookup(matching, pool),
+            outbound=outbound,
+            scanners=_compile_scanners(matching, pool) if outbound else (),
             risk_tags=tuple(sorted(tags)),
             failures_count=not (only_reads or is_observed) if failures_count is None else failures_count,
             only_reads=only_reads,
@@ -213,6 +237,27 @@ class Actions:
             },
             title=next((TitleTemplate(entry.title, entry.stakes or ()) for entry in matching if entry.title), None),
         )
+
+
+def _choose_worker_pool(job_pool: str) -> str:
+    return DEFAULT_POOL if job_pool == AGENT_POOL else job_pool
+
+
+def _compile_lookup(entries: Sequence[ActionEntry], job_pool: str) -> LookupTerms | None:
+    if _get_first_value(entries, "lookup") is None:
+        return None
+    kinds = {name: kind for entry in reversed(entries) for name, kind in (entry.lookup or {}).items()}
+    pool = _get_first_value(entries, "lookup_by") or _choose_worker_pool(job_pool)
+    timeout_sec = _get_first_value(entries, "lookup_timeout_sec") or LOOKUP_TIMEOUT_SEC
+    return LookupTerms(dict(sorted(kinds.items())), AGENT_POOL if pool == BY_APPLICATION else pool, timeout_sec)
+
+
+def _compile_scanners(entries: Sequence[ActionEntry], job_pool: str) -> tuple[Scanner, ...]:
+    by_name = {scanner.name: scanner for entry in reversed(entries) for scanner in entry.scanners}
+    return tuple(
+        Scanner(name, scanner.pool or _choose_worker_pool(job_pool), scanner.timeout_sec)
+        for name, scanner in sorted(by_name.items())
+    )
 
 
 def hash_topic_group(topics: Sequence[str]) -> str:

@@ -86,6 +86,8 @@ class Subject(msgspec.Struct, frozen=True):
     """Those of ``risk_tags`` that only the agent has given."""
     earlier_levels: tuple[int, ...] = ()
     """The autonomy levels of the agents that have handed the job on."""
+    finding_classes: tuple[str, ...] = ()
+    """The classes of the findings in the job's outbound text, sorted. A person must then approve the job."""
 
 
 class Judgement(msgspec.Struct, frozen=True):

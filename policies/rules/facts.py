@@ -38,6 +38,7 @@ BUILT_IN_FACTS: Final[Mapping[str, tuple[float, float] | None]] = {
     "amount_usd": (-math.inf, math.inf),
     "first_time_action": None,
     "done_before": None,
+    "lookup_failed": None,
 }
 """Facts with a fixed meaning, and the range of their values; None for facts that are true or false."""
 
@@ -53,6 +54,8 @@ COMPUTED_FACTS: Final[Mapping[str, float | bool]] = {
 """Facts that the gate computes from the log, with their values for a first intent. Windows are computed too."""
 
 
+LOOKUP_FAILED: Final = "lookup_failed"
+"""The fact that says whether a lookup was late, has raised an error or has left a fact out."""
 DONE_BEFORE: Final = "done_before"
 """The fact that says whether another job, of any agent, has done the same action or is about to do it."""
 
@@ -99,7 +102,7 @@ def is_known_fact(fact: str, declared: Iterable[str]) -> bool:
 
 def find_fact_name_problem(name: str) -> str | None:
     """Return why an action cannot declare a fact of this name, or None."""
-    if name in COMPUTED_FACTS:
+    if name in COMPUTED_FACTS or name == LOOKUP_FAILED:
         return f"the gate computes `{name}`, so a payload cannot set it"
     if name == CONFIDENCE:
         return "agents report `confidence` with the job, so it is not read from the payload"

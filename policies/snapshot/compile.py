@@ -43,12 +43,13 @@ from sluicegate.policies.calls.targets import TargetList
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import TicketSystemEntry, WebHostEntry
+from sluicegate.policies.documents.output import MESSAGE_TAG
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import UNREAD, Review, review
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.parsing.work import uncounted
-from sluicegate.policies.people.requests import RequestedAction, RequestPolicy
+from sluicegate.policies.people.requests import FAILED_LOOKUP, OUTBOUND, RequestedAction, RequestPolicy, is_review_rule
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.actions import DEFAULT_POOL, Action, Actions, put_in_cache
 from sluicegate.policies.rules.anomaly import Sketch, read_baseline
@@ -66,9 +67,19 @@ from sluicegate.policies.rules.constraints import (
     find_loosened_constraints,
     merge_constraints,
 )
-from sluicegate.policies.rules.evaluate import RANKS, Judgement, ResidualRule, Residue, Subject, evaluate
-from sluicegate.policies.rules.facts import DONE_BEFORE, FactTest, compile_fact_tests
+from sluicegate.policies.rules.evaluate import (
+    RANKS,
+    FactValue,
+    Judgement,
+    ResidualRule,
+    Residue,
+    Subject,
+    evaluate,
+    find_missing_facts,
+)
+from sluicegate.policies.rules.facts import DONE_BEFORE, LOOKUP_FAILED, FactTest, compile_fact_tests
 from sluicegate.policies.rules.index import RuleIndex
+from sluicegate.policies.rules.lookups import has_become_worse, soften_denials
 from sluicegate.policies.rules.matching import StaticMatch
 from sluicegate.policies.rules.windows import Window, parse_window, parse_windows
 from sluicegate.policies.snapshot.agent_parts import AgentsPart, merge_agents
@@ -84,6 +95,7 @@ from sluicegate.policies.trust.autonomy import AutonomyTerms
 from sluicegate.policies.trust.sampling import AuditTerms
 from sluicegate.policies.workflows.library import Workflows
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.paths import ALL_ENTRIES
 from sluicegate.schemas.probe_events import Score
 from sluicegate.schemas.queue_renames import QueueLayout
 from sluicegate.schemas.records import DecisionKind, EarlierAgent, Permit, RuleError, RuleRef
@@ -182,11 +194,11 @@ class CompiledPolicy:
             bundle.actions, [topic for document in observing for topic in document.observed_topics or ()]
         )
         self.pools: tuple[str, ...] = self._actions.pools
-        self._classes = settings.classes
-        self._is_observe_mode = settings.mode == OBSERVE
+        self._classes, self._is_observe_mode = settings.classes, settings.mode == OBSERVE
         self._default_constraints: Constraints = dict(settings.default_constraints)
         self._default = self._make_default_rule(settings.default)
-        self._editable: dict[tuple[str, str, str], frozenset[str]] = {}
+        self._written_rules: dict[str, docs.Rule] = {}
+        """The rules that have a `message` or `editable` paths, by their key."""
         self._layers = tuple(self._compile_layers(bundle))
         self._levels = self._compile_levels(bundle)
         self._levels_observed = bundle.autonomy is not None and bundle.autonomy.document.mode == OBSERVE
@@ -208,13 +220,28 @@ class CompiledPolicy:
         self.knowledge = Knowledge(bundle.programs)
         """What is known about programs and files."""
         self.front_end_keys = {name: base64.b64decode(key) for name, key in settings.front_ends.items()}
-        self._lists = bundle.lists
-        self._conditions = _compile_conditions(bundle)
+        self._lists, self._contacts = bundle.lists, settings.contacts
+        self._conditions, self._message_tags = _compile_conditions(bundle), _list_message_tags(bundle)
         self._conditions_cache: dict[str, list[CompiledCondition]] = {}
         self._target_lists: dict[tuple[str, ...], TargetList] = {}
         self._output_document = bundle.output_policy
         self._judgement_cache: dict[_CacheKey, Judgement] = {}
         self._residue_cache: dict[_CacheKey, _Residues] = {}
+
+    @property
+    def contacts(self) -> Sequence[str]:
+        """The company's own contact details."""
+        return self._contacts
+
+    @property
+    def looked_up_facts(self) -> frozenset[str]:
+        """The names of the facts that any action looks up."""
+        return self._actions.looked_up_facts
+
+    @property
+    def has_scanners(self) -> bool:
+        """Whether any action has a scanner for its outbound text."""
+        return self._actions.has_scanners
 
     def with_agents(self, name: str, digest: str, parts: Sequence[AgentsPart]) -> CompiledPolicy:
         """Return the snapshot that has these rules and the agents of ``parts``. It shares the rules' caches."""
@@ -233,7 +260,8 @@ class CompiledPolicy:
             judgement = join_judgements(judgement, at_level, self._rules_by_key, self.constraint_types)
         agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
-        is_suspect = subject.has_redaction_mark or subject.is_unread
+        lacks_facts = subject.facts.get(LOOKUP_FAILED, False) is not False
+        is_suspect = subject.has_redaction_mark or subject.is_unread or subject.finding_classes or lacks_facts
         if subject.fault is None and subject.changed_tool is None and not is_suspect and pools is None:
             return judgement
         for rule, is_observed in _match_built_in_rules(subject, self.get_action(subject.topic), pools):
@@ -255,8 +283,33 @@ class CompiledPolicy:
     def list_derivable_tags(self, topic: str) -> set[str]:
         """Return the risk tags that the content of a job on this topic can give."""
         action = self.get_action(topic)
-        tags: set[str] = {*TAGS} if action.reads_arguments else set()
+        tags = self.list_message_tags(topic).union(TAGS if action.reads_arguments else ())
         return tags | self.output_policy.phrase_classes if action.phrases else tags
+
+    def list_message_tags(self, topic: str) -> set[str]:
+        """Return the tags for phrases in the incoming message that the policy tests on this topic."""
+        return {
+            tag
+            for match, tag in self._message_tags
+            if match.matches_topic(topic) and tag.removeprefix(MESSAGE_TAG) in self.output_policy.phrase_classes
+        }
+
+    def get_message(self, rules: Iterable[RuleRef], facts: Mapping[str, FactValue]) -> str:
+        """Return the `message` of these rules for the model. A rule that may not really match says nothing."""
+        messages = []
+        for rule in rules:
+            if (written := self._written_rules.get(rule.key)) is None or written.message is None:
+                continue
+            compiled = self._rules_by_key[rule.key]
+            if rule.decision == compiled.ref.decision and find_missing_facts(compiled.tests, facts) == ():
+                messages.append(written.message)
+        return " ".join(dict.fromkeys(messages))
+
+    def has_worse_facts(self, subject: Subject, approved: Mapping[str, FactValue]) -> bool:
+        """Return whether a subject's looked-up facts are worse than those on which its job was ``approved``."""
+        residues = (self._compute_residues(subject, level) for level in {subject.level, *subject.earlier_levels})
+        rules = (rule for residue in residues for layer in residue.all_rules.layers for rule in layer)
+        return has_become_worse(rules, approved, subject.facts)
 
     def _judge_with_and_without_claims(self, subject: Subject) -> Judgement:
         judgement = self._judge_with_hidden_rules(subject)
@@ -376,7 +429,9 @@ class CompiledPolicy:
         """Return the conditions on text to evaluate for a topic: a match uses them there, and their fact exists."""
         if (cached := self._conditions_cache.get(topic)) is not None or not self._conditions:
             return cached or []
-        facts = {*AGENT_FACTS, *self.get_action(topic).text_facts}
+        action = self.get_action(topic)
+        kinds = {} if action.lookup is None else action.lookup.kinds
+        facts = {*AGENT_FACTS, *action.text_facts, *(name for name, kind in kinds.items() if kind == "text")}
         needed = [
             compiled
             for compiled, matches in self._conditions
@@ -545,6 +600,12 @@ class CompiledPolicy:
     # --- partial evaluation
 
     def _evaluate(self, residues: _Residues, subject: Subject) -> Judgement:
+        lookup = self.get_action(subject.topic).lookup if LOOKUP_FAILED in subject.facts else None
+        if lookup is not None and (unanswered := lookup.list_unanswered(subject.facts)):
+            residues = _Residues(
+                soften_denials(residues.all_rules, subject.facts, unanswered),
+                residues.enforced_rules and soften_denials(residues.enforced_rules, subject.facts, unanswered),
+            )
         full_judgement = evaluate(residues.all_rules, subject.facts)
         if residues.enforced_rules is None or self.is_only_observed(subject.agent_class):
             return self._apply_observe_mode(subject, full_judgement)
@@ -630,10 +691,19 @@ class CompiledPolicy:
             levels[int(key.removeprefix("level_"))] = _build_layer(AUTONOMY, rules, observed=document.mode == OBSERVE)
         return levels
 
-    def get_editable_paths(self, rules: Iterable[RuleRef]) -> tuple[str, ...]:
-        """Return the payload paths that a reviewer may change. Each of these rules must list the path as `editable`."""
-        permitted = [self._editable.get((rule.layer, rule.id, rule.content_hash), frozenset()) for rule in rules]
+    def get_editable_paths(self, rules: Iterable[RuleRef], topic: str) -> tuple[str, ...]:
+        """Return the payload paths that a reviewer may change. Each of these rules must list the path as `editable`.
+
+        A finding in outbound text lets the reviewer change that text.
+        """
+        permitted = [self._list_editable(rule, topic) for rule in rules]
         return tuple(sorted(frozenset.intersection(*permitted))) if permitted else ()
+
+    def _list_editable(self, rule: RuleRef, topic: str) -> frozenset[str]:
+        if is_review_rule(rule) and rule.id.startswith(OUTBOUND):
+            return frozenset(path.partition(ALL_ENTRIES)[0] for path in self.get_action(topic).outbound)
+        written = self._written_rules.get(rule.key)
+        return frozenset(() if written is None else written.editable or ())
 
     def _iter_used_facts(self) -> Iterator[tuple[StaticMatch, str]]:
         for layer in (*self._layers, *(self._levels or {}).values()):
@@ -654,8 +724,8 @@ class CompiledPolicy:
         )
         self.requests.add_rule(ref, rule)
         terms = rule.model_dump_json(include={*docs.REQUEST_KEYS}, exclude_none=True)[1:-1]
-        if rule.editable:
-            self._editable[ref.layer, ref.id, ref.content_hash] = frozenset(rule.editable)
+        if rule.message or rule.editable:
+            self._written_rules[ref.key] = rule
         return _CompiledRule(
             StaticMatch.from_document(match),
             ResidualRule(ref, RANKS[decision], compile_fact_tests(match.get_fact_tests()), constraints, terms),
@@ -684,6 +754,16 @@ def _compile_conditions(bundle: Bundle) -> list[tuple[CompiledCondition, list[St
                 entry = by_name.setdefault(test.fact, (CompiledCondition(test.condition, bundle.lists), []))
                 entry[1].append(StaticMatch.from_document(match))
     return [by_name[name] for name in sorted(by_name)]
+
+
+def _list_message_tags(bundle: Bundle) -> list[tuple[StaticMatch, str]]:
+    """Return each tag that may be about the incoming message, with the match that tests it."""
+    return [
+        (StaticMatch.from_document(match), tag)
+        for match, _ in bundle.iter_matches()
+        for tag in (*(match.risk_tags or ()), *(match.risk_tags_all or ()))
+        if tag.startswith(MESSAGE_TAG)
+    ]
 
 
 def _is_cross_agent_fact(fact: str) -> bool:
@@ -758,6 +838,12 @@ def _match_built_in_rules(subject: Subject, action: Action, pools: list[str] | N
     if subject.is_unread:
         reason = "The gate could not read this payload, so its risk tags are assumed; read all of it yourself"
         yield _make_built_in_rule("gate", UNREAD, "REQUIRE_APPROVAL", reason), action.is_observed
+    if subject.facts.get(LOOKUP_FAILED, False) is not False:
+        reason = "The lookup has not returned all facts about this job, so the rules could not check it"
+        yield _make_built_in_rule("gate", FAILED_LOOKUP, "REQUIRE_APPROVAL", reason), action.is_observed
+    for name in reversed(subject.finding_classes):
+        reason = f"The outbound text has a finding of the class `{name}`"
+        yield _make_built_in_rule("gate", OUTBOUND + name, "REQUIRE_APPROVAL", reason), action.is_observed
     if subject.has_redaction_mark:
         reason = (
             "the payload has a mark that output review put in place of a value; writing it would destroy that value"

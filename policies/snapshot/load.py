@@ -284,7 +284,7 @@ def _build_bundle(sources: list[Source]) -> Bundle:
     settings = _find_document(models, docs.BundleDocument) or docs.BundleDocument()
     types = collect_constraint_types(settings)
     actions = _find_document(models, docs.ActionsDocument) or docs.ActionsDocument(actions=[])
-    facts = frozenset({*(fact for entry in actions.actions for fact in entry.facts), *settings.between})
+    facts = frozenset({*(fact for entry in actions.actions for fact in entry.declarations), *settings.between})
     # If the file that declares names is broken, the names in other files cannot be checked.
     broken = {docs.get_file_stem(file) for file, model in models.items() if model is None}
     known_facts = None if broken & {"actions", "bundle"} else facts
@@ -300,7 +300,7 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         types=None if "bundle" in broken else types,
         facts=known_facts,
         hours=frozenset(settings.between),
-        declarations=[(name, fact) for entry in actions.actions for name, fact in entry.facts.items()],
+        declarations=[(name, fact) for entry in actions.actions for name, fact in entry.declarations.items()],
         lists=None if has_broken_lists else lists,
         conditions=set(),
     )

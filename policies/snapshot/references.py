@@ -30,6 +30,7 @@ from sluicegate.policies.probes.checks import check_models
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS, find_fact_name_problem
 from sluicegate.policies.rules.money import USD
 from sluicegate.policies.snapshot.login import assume_full_groups, check_login
+from sluicegate.policies.snapshot.lookup_faults import check_lookups
 from sluicegate.policies.workflows.references import check_workflows
 
 M = TypeVar("M", bound=BaseModel)
@@ -54,6 +55,7 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
         _check_between(bundle[0], bundle[1], _find_document(by_file, models, docs.ActionsDocument))
     if (actions := _find_document(by_file, models, docs.ActionsDocument)) is not None:
         _check_currencies(*actions)
+        check_lookups(*actions)
     check_timeout_approvals(by_file, models)
     check_workflows(by_file, models)
     if people is not None:
@@ -136,7 +138,7 @@ def _check_between(
     source: Source, bundle: docs.BundleDocument, actions: tuple[Source, docs.ActionsDocument] | None
 ) -> None:
     """Check the time zone of each fact under `between`, and that its name has no other meaning."""
-    declared = {fact for entry in (actions[1].actions if actions else ()) for fact in entry.facts}
+    declared = {fact for entry in (actions[1].actions if actions else ()) for fact in entry.declarations}
     for name, hours in bundle.between.items():
         _check_zone(source, ("between", name), hours, f"nobody can tell whether `{name}` is true")
         conflict = f"`{name}` is a built-in fact" if name in BUILT_IN_FACTS else find_fact_name_problem(name)

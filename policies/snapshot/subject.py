@@ -17,7 +17,7 @@ Test cases and explanations have no log, so their computed facts are those of an
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
@@ -28,10 +28,13 @@ from sluicegate.policies.calls.effects import collect_tags
 from sluicegate.policies.calls.files import Place, make_place
 from sluicegate.policies.calls.targets import KnownTargets, open_signed_request
 from sluicegate.policies.documents.calls import ADAPTER
+from sluicegate.policies.documents.output import MESSAGE_TAG
+from sluicegate.policies.output.outbound import review_outbound
 from sluicegate.policies.output.review import find_phrase_tags
-from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue
+from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue, normalize_entries
 from sluicegate.policies.rules.evaluate import FactValue, Subject
-from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, SUMMABLE_FACTS
+from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, LOOKUP_FAILED, SUMMABLE_FACTS
+from sluicegate.policies.rules.lookups import MESSAGE, LookedUp
 from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE, from_millionths, to_millionths
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.rules.intents import IntentDocument
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.schemas.effects import Effect
-    from sluicegate.schemas.events import Intent
+    from sluicegate.schemas.events import Intent, TextFinding
 
 NO_SESSION: Final = Session()
 
@@ -54,6 +57,7 @@ class Findings(NamedTuple):
     tags: tuple[str, ...] = ()
     schema_violation: str | None = None
     effects: tuple[Effect, ...] = ()
+    outbound: tuple[TextFinding, ...] = ()
 
 
 def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[str, ...]:
@@ -61,23 +65,27 @@ def merge_tags(action: Action, risk_tags: list[str] | tuple[str, ...]) -> tuple[
     return tuple(sorted({*action.risk_tags, *risk_tags}))
 
 
-def find_claimed_tags(action: Action, agent_id: str, given: Iterable[str], derived: Iterable[str]) -> frozenset[str]:
+def find_claimed_tags(action: Action, agent_id: str, given: Iterable[str], derived: Collection[str]) -> frozenset[str]:
     """Return those of an intent's tags that rest on its agent's word alone.
 
     A workflow's tags come from the policy. A coding agent's hook reports the sandbox, and a policy uses that on
-    purpose.
+    purpose. A customer writes the incoming message, so the tags that derive from it always count as claims.
     """
+    of_message = frozenset(tag for tag in derived if tag.startswith(MESSAGE_TAG)).difference(action.risk_tags)
     if agent_id.startswith(WORKFLOW):
-        return frozenset()
-    return frozenset(given).difference(action.risk_tags, derived, [CONFINED] if action.pool == AGENT_POOL else [])
+        return of_message
+    reported = [CONFINED] if action.pool == AGENT_POOL else []
+    return frozenset(given).difference(action.risk_tags, derived, reported) | of_message
 
 
-def extract_declared_facts(action: Action, payload: Any) -> dict[str, FactValue]:
-    """Return the declared facts in this payload.
+def extract_declared_facts(action: Action, payload: Any, looked_up: LookedUp | None = None) -> dict[str, FactValue]:
+    """Return the declared facts in this payload, and those of the action's lookup.
 
     A boolean in place of an amount counts as missing, because the log and a reviewer would see `true` as 1.
     """
     facts = {name: fact.extract(payload) for name, fact in action.facts.items()}
+    if action.lookup is not None:
+        facts |= action.lookup.read_facts(looked_up)
     return facts | {name: None for name in SUMMABLE_FACTS if isinstance(facts.get(name), bool)}
 
 
@@ -104,7 +112,7 @@ def find_place(action: Action, session: Session) -> Place:
 
 
 def evaluate_conditions(
-    policy: CompiledPolicy, topic: str, agent_id: str, payload: Any, session: Session
+    policy: CompiledPolicy, topic: str, agent_id: str, payload: Any, session: Session, looked_up: LookedUp | None = None
 ) -> dict[str, FactValue]:
     """Evaluate the conditions on text that apply to a topic, and return the outcomes by the name of the condition."""
     if not (conditions := policy.get_conditions(topic)):
@@ -115,7 +123,11 @@ def evaluate_conditions(
     values = {name: TextValue("text", (text,)) for name, text in zip(AGENT_FACTS, identity, strict=True)}
     place = find_place(action, session)
     for name in {compiled.condition.fact for compiled in conditions} - values.keys():
-        values[name] = action.text_facts[name].extract(payload, place.cwd, place.home)
+        if name in action.text_facts:
+            values[name] = action.text_facts[name].extract(payload, place.cwd, place.home)
+        else:
+            text = None if looked_up is None else looked_up.values.get(name)
+            values[name] = TextValue("text", tuple(normalize_entries("text", text, None, place.home)))
     return {compiled.name: compiled.evaluate(values[compiled.condition.fact]) for compiled in conditions}
 
 
@@ -154,23 +166,49 @@ def inspect_payload(
     payload: Any,
     session: Session = NO_SESSION,
     has_mark: HasMark = lambda _: False,
+    *,
+    looked_up: LookedUp | None = None,
+    message: str = "",
+    tenant: str | None = None,
 ) -> Findings:
     """Find everything in a payload that rules can depend on.
 
     The user's request in ``session`` is trusted if the action has any `request_from`. The gate therefore filters the
     session with `accept_session` first. ``has_mark`` knows the files that the conversation has written; by default
-    none.
+    none. ``looked_up`` is None until the lookup and the scanners have been asked. ``message`` is an incoming message
+    that is not trusted, and ``tenant`` is as in output review.
     """
     action = policy.get_action(topic)
-    facts = extract_declared_facts(action, payload) | evaluate_conditions(policy, topic, agent_id, payload, session)
+    facts = extract_declared_facts(action, payload, looked_up)
+    facts |= evaluate_conditions(policy, topic, agent_id, payload, session, looked_up)
     tags = {*find_phrase_tags(payload, policy.output_policy)} if action.phrases else set()
+    tags |= _find_message_tags(policy, topic, [session.request, message], looked_up)
+    outbound: tuple[TextFinding, ...] = ()
+    if action.outbound:
+        answers = looked_up or LookedUp()
+        known = (*policy.contacts, *answers.recipient)
+        outbound = review_outbound(
+            payload, action.outbound, topic, policy.output_policy, tenant=tenant, known=known, scanned=answers.findings
+        )
     effects: tuple[Effect, ...] = ()
     if action.reads_arguments:
-        known = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
-        effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), known)
+        targets = KnownTargets(policy.get_target_list(action), session.request if action.request_from else "")
+        effects = read_arguments(action, payload, policy.knowledge, find_place(action, session), targets)
         effects = apply_marks(effects, has_mark)
         tags.update(collect_tags(effects))
-    return Findings(facts, tuple(sorted(tags)), action.find_schema_violation(payload), effects)
+    return Findings(facts, tuple(sorted(tags)), action.find_schema_violation(payload), effects, outbound)
+
+
+def _find_message_tags(policy: CompiledPolicy, topic: str, texts: list[str], looked_up: LookedUp | None) -> set[str]:
+    """Return the tags for the phrases in the incoming message. If its lookup has failed, any phrase may be in it."""
+    if not (tested := policy.list_message_tags(topic)):
+        return tested
+    lookup = policy.get_action(topic).lookup
+    if looked_up is not None and lookup is not None and lookup.kinds.get(MESSAGE) == "text":
+        if not isinstance(text := looked_up.values.get(MESSAGE), str):
+            return tested
+        texts = [*texts, text]
+    return tested & {MESSAGE_TAG + name for name in find_phrase_tags(texts, policy.output_policy)}
 
 
 def assemble_subject(
@@ -201,6 +239,8 @@ def assemble_subject(
         facts[CONFIDENCE] = confidence
     facts.update(computed or {})
     facts.update(overrides or {})
+    if overrides and LOOKUP_FAILED not in overrides and (lookup := policy.get_action(topic).lookup) is not None:
+        facts[LOOKUP_FAILED] = any(facts[name] is None for name in lookup.number_names if name != LOOKUP_FAILED)
     for window in policy.windows:
         if window.name not in facts and (window.fact == COUNT or window.fact in facts):
             facts[window.name] = compute_first_window_value(window.fact, facts)
@@ -215,7 +255,13 @@ def assemble_subject(
         fault=findings.schema_violation,
         effects=findings.effects,
         claimed_tags=find_claimed_tags(policy.get_action(topic), agent_id, risk_tags, findings.tags),
+        finding_classes=list_classes(findings.outbound),
     )
+
+
+def list_classes(findings: Iterable[TextFinding]) -> tuple[str, ...]:
+    """Return the classes of these findings, sorted."""
+    return tuple(sorted({finding.kind for finding in findings}))
 
 
 def build_subject(

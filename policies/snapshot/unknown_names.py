@@ -25,7 +25,7 @@ from sluicegate.files.source import Source
 from sluicegate.policies.calls.effects import TAGS
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
-from sluicegate.policies.documents.output import OutputPolicyDocument
+from sluicegate.policies.documents.output import MESSAGE_TAG, PHRASE_CLASSES, OutputPolicyDocument
 from sluicegate.policies.documents.probes import ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.patterns import can_overlap
@@ -83,6 +83,7 @@ _DECLARATIONS: Final[NameLocations] = {
         "actions.*.category": "category",
         "actions.*.pool": "pool",
         "actions.*.facts.~": "fact",
+        "actions.*.lookup.~": "fact",
     },
     docs.AgentsDocument: {"agents.*.id": "agent", "agents.*.class": "class", "agents.*.owner": "owner"},
     docs.AutonomyDocument: {"autonomy_levels.~": "level"},
@@ -188,6 +189,8 @@ def _collect_declared_names(names: dict[str, set[str]], models: Mapping[str, Bas
     names = {"skill": set(), **names, "topic": topics, "workflow": workflows}
     if any(entry.effects or entry.targets for entry in actions):
         names["tag"] |= TAGS
+    own_phrases = (model.phrases for model in models.values() if isinstance(model, OutputPolicyDocument))
+    names["tag"] |= {MESSAGE_TAG + name for name in (*PHRASE_CLASSES, *next(own_phrases, ()))}
     if "agent" in names:
         names["agent"] |= workflows
     undeclared = () if topics else ("topic", "tag", "category", "pool")

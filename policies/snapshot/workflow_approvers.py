@@ -57,7 +57,7 @@ def read_step_facts(policy: CompiledPolicy, topic: str, agent_id: str, payload: 
 
 def list_computed_facts(policy: CompiledPolicy, topic: str, agent_id: str) -> dict[str, FactValue]:
     """Return the facts that a job has besides those of its payload, all of them unknown."""
-    summed = {COUNT, *policy.get_action(topic).facts}
+    summed = {COUNT, *policy.get_action(topic).fact_names}
     names = [*COMPUTED_FACTS, *policy.between, *(window.name for window in policy.windows if window.fact in summed)]
     if policy.has_confidence(policy.get_agent_class(agent_id)):
         names.append(CONFIDENCE)

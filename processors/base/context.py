@@ -30,7 +30,18 @@ import msgspec
 from sluicegate.processors.base.control import Control
 from sluicegate.schemas.codec import Codec, get_decoder
 from sluicegate.schemas.errors import InvariantBroken, NewerVersion, RecordTooLarge, Unavailable, Undecodable
-from sluicegate.schemas.events import Cause, DeadLetter, Event, Grant, Journal, Noted, Refused, Resolution, TimerRequest
+from sluicegate.schemas.events import (
+    Cause,
+    DeadLetter,
+    Event,
+    Grant,
+    Journal,
+    Lookup,
+    Noted,
+    Refused,
+    Resolution,
+    TimerRequest,
+)
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, NOT_A_PERSON, derive_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.records import Reading
@@ -630,7 +641,7 @@ class ProcessorStep:
             physical_topic = to_kafka_name(self.tenant, topic)
             signature = sign_record(signer, physical_topic, event_id, ctx.at_ms, key_bytes, value)
             headers += tuple(pair for pair in signature if pair[0] != RECORD_ID)
-            if isinstance(event, Grant) and event.payload.key_id and event.pool != AGENT_POOL:
+            if isinstance(event, Grant | Lookup) and event.payload.key_id and event.pool != AGENT_POOL:
                 voucher = make_voucher(ctx.control.hash_key, event.pool, event.payload.key_id)
                 headers += ((VOUCHER_HEADER, voucher.encode()),)
         return OutputRecord(topic, key_bytes, value, headers)

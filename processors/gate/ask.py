@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import msgspec
 
-from sluicegate.policies.people.requests import RequestedAction
+from sluicegate.policies.people.requests import RequestedAction, is_review_rule
 from sluicegate.policies.rules.constraints import Constraints
 from sluicegate.policies.rules.evaluate import join_reasons
 from sluicegate.policies.snapshot.reasons import can_user_confirm, find_first_reviewer, find_reasons
@@ -80,7 +80,7 @@ def choose_whom_to_ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: 
     scopes = [] if job.chain.ancestors else ruling.reading.scopes
     coverage = permits.find_coverage(ctx, intent, reasons, scopes, approval.asked, accepts_user=accepts_user)
     was_denied = identical_calls.find_denial(ctx, intent, job) is not None
-    needs_reviewer = approval.found_wrong or was_denied or subject.is_unread
+    needs_reviewer = approval.found_wrong or was_denied or subject.is_unread or any(map(is_review_rule, rules))
     is_routine = not needs_reviewer and not judgement.errors
     if is_routine and (merged := permits.use_permits(ctx, intent, job, coverage, judgement.constraints)) is not None:
         return Choice("nobody", merged)
@@ -126,13 +126,16 @@ def ask(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling, choice:
         ask_user(ctx, intent, job, choice.rules)
         return None
     has_more_rules = choice.rules != _list_unmet(ctx, job, ruling)
+    reason = join_reasons(choice.rules) if has_more_rules else ruling.judgement.reason
+    if job.lookups is not None and job.lookups.has_worsened:
+        reason = f"The looked-up facts have become worse since this job was approved; {reason}"
     return open_request(
         ctx,
         intent,
         job,
         kind="intent",
         rules=choice.rules,
-        reason=join_reasons(choice.rules) if has_more_rules else ruling.judgement.reason,
+        reason=reason,
         ceiling=constraints,
         facts=ruling.computed.facts,
         all_evaluated=not ruling.judgement.errors,

@@ -140,7 +140,7 @@ def list_cross_agent_facts(
     if DONE_BEFORE in needed:
         facts[DONE_BEFORE] = None if reading.is_unread else answer.same is not None
     for window in get_shared_windows(policy):
-        if window.name not in needed or (window.fact != COUNT and window.fact not in action.facts):
+        if window.name not in needed or (window.fact != COUNT and window.fact not in action.fact_names):
             continue
         total = answer.totals.get(window.name)
         facts[window.name] = None if total is None else compute_window_value(window.fact, declared, total)
@@ -148,6 +148,12 @@ def list_cross_agent_facts(
     if answer.same is not None:
         sources[DONE_BEFORE] = _describe_duplicate(answer.same)
     return to_recorded_facts(facts, action, sources)
+
+
+def assume_no_other_jobs(ctx: GateContext, intent: Intent, reading: Reading) -> list[Fact]:
+    """Return the facts that the desk would supply if this were the only job, to try a judgement before asking it."""
+    own_shares = {share.window: share.amount for share in list_shares(ctx, intent, reading)}
+    return list_cross_agent_facts(ctx.control.policy, intent.topic, reading, CrossAgentAnswer(None, own_shares))
 
 
 def get_shared_windows(policy: CompiledPolicy) -> list[Window]:

@@ -33,7 +33,7 @@ from sluicegate.policies.rules.anomaly import Sketch, compute_anomaly_score, com
 from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.rules.features import Observation
-from sluicegate.policies.rules.windows import COUNT, Slices, Window, get_oldest_slice, sum_window
+from sluicegate.policies.rules.windows import COUNT, Slices, Window, get_oldest_slice, parse_window, sum_window
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.subject import (
     Findings,
@@ -215,7 +215,7 @@ class ComputedFacts(msgspec.Struct, frozen=True):
 def get_read_facts(policy: CompiledPolicy, topic: str, reading: Reading) -> dict[str, FactValue]:
     """Return the declared facts and the conditions of a job topic, with their values in a reading."""
     values = {fact.name: fact.typed_value for fact in reading.facts}
-    facts: dict[str, FactValue] = {name: values.get(name) for name in policy.get_action(topic).facts}
+    facts: dict[str, FactValue] = {name: values.get(name) for name in policy.get_action(topic).fact_names}
     for condition in policy.get_conditions(topic):
         value = values.get(condition.name, False)  # a reading leaves out the conditions that are false
         facts[condition.name] = None if value is None else value == 1
@@ -245,8 +245,9 @@ def collect_facts(
         profile = history.get_profile(intent.topic)
         computed["first_time_action"] = profile is None
         if "anomaly_score" in used_facts:
+            of_payload = {name: declared[name] for name in action.facts}  # agents can read the score's features
             computed["anomaly_score"], sources["anomaly_score"] = _score_anomaly(
-                history, intent, counted, reading, declared, profile
+                history, intent, counted, reading, of_payload, profile
             )
     if "retry_count" in used_facts:
         computed["retry_count"] = history.count_retry(counted, reading.retry_key) if reading.retry_key else None
@@ -258,7 +259,7 @@ def collect_facts(
             computed[name] = history.is_within(name, hours, history.at_ms)
     subject = assemble_subject(
         policy,
-        Findings(declared, tuple(reading.tags), reading.schema_violation),
+        Findings(declared, tuple(reading.tags), reading.schema_violation, outbound=tuple(reading.findings)),
         topic=intent.topic,
         agent_id=intent.agent_id,
         risk_tags=intent.risk_tags,
@@ -428,6 +429,10 @@ def to_recorded_facts(facts: FactValues, action: Action, sources: Mapping[str, s
             source = sources[name]
         elif name in action.facts:
             source = "payload"
+        elif action.lookup is not None and action.is_looked_up(name) and parse_window(name) is None:
+            if is_condition_name(name) and value is False:
+                continue
+            source = action.lookup.source
         elif name == "confidence":
             source = "claimed"
         elif is_condition_name(name) and value is not False:

@@ -34,6 +34,7 @@ from sluicegate.schemas.events import (
     Granted,
     GrantWithdrawn,
     Intent,
+    Lookup,
 )
 from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id, to_conversation_key
 from sluicegate.schemas.tool_definitions import definition_hash
@@ -106,8 +107,11 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         starter_id=None if starter is None else starter.agent_id,
         earlier_grant_id=find_earlier_grant(ctx, intent),
         amount_usd=_get_converted_amount(action, job),
+        facts=[] if job.lookups is None or by_agent else job.lookups.facts,
+        looked_up=job.looked_up_texts,
     )
-    if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
+    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
+    if not ctx.control.can_write(route[0], estimate_record_bytes(ctx, route[1], grant_event)):
         close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
     _open_attempt(ctx, job, grant_event, action)
@@ -126,7 +130,6 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         is_corrected=job.approval.is_tightened or bool(job.approval.edits),
         may_be_audited=job.sample is not None,
     )
-    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
     job.attempt.grant_route = route if intent.terms_hash and not by_agent else None
     ctx.send(*route, grant_event, grant_id)
 
@@ -175,15 +178,13 @@ def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:
     return grant.job_id
 
 
-def _estimate_record_bytes(ctx: GateContext, grant: Grant) -> int:
-    """Return an upper bound for the size of a grant's record in Kafka.
+def estimate_record_bytes(ctx: GateContext, key: str, event: Grant | Lookup) -> int:
+    """Return an upper bound for the size of a record on a Kafka topic of grants.
 
-    The grant is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
+    The event is measured as MessagePack, which includes the names of the fields and so is longer than the Avro record.
     """
     passed_on = tuple(header for header in ctx.record.headers if header[0] in PROPAGATED_HEADERS)
-    record = OutputRecord(
-        "", max(grant.job_id, _choose_grant_key(ctx, grant), key=len).encode(), msgspec.msgpack.encode(grant), passed_on
-    )
+    record = OutputRecord("", max(event.job_id, key, key=len).encode(), msgspec.msgpack.encode(event), passed_on)
     return measure_output(record) + _FRAMING_BYTES_MAX
 
 

@@ -25,13 +25,14 @@ from sluicegate.policies.rules.actions import PathSteps
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, list_shares
 from sluicegate.processors.gate.facts import get_history
+from sluicegate.processors.gate.lookups import add_answers
 from sluicegate.processors.gate.probe_draws import PREFIX, PendingProbe, end_pending
-from sluicegate.processors.gate.read import Unreadable, open_content, read_content
+from sluicegate.processors.gate.read import Content, Unreadable, open_content, read_content
 from sluicegate.processors.gate.requests import build_job_request
 from sluicegate.processors.gate.stages import decide_on_reading, find_paused_scope, keep_title_and_tags
-from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry, create_job
+from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry, Lookups, create_job
 from sluicegate.schemas.errors import BadPayload, SealingError
-from sluicegate.schemas.events import ApprovalRequest, Decision, Intent, ProbePlanted, Sealed, TimerFired
+from sluicegate.schemas.events import ApprovalRequest, Decision, Intent, LookupAnswer, ProbePlanted, Sealed, TimerFired
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.paths import compile_path, read_path
 from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload, job_hash, parse_strict
@@ -202,6 +203,12 @@ class _ProbeMaker:
         if self._source.is_session_trusted and ctx.control.policy.get_action(call.topic).trusts_front_end:
             # No front end has signed the probe's words, but they must appear where those of the real request did.
             content = content._replace(session=replace(content.session, request=call.request))
+        if (terms := ctx.control.policy.get_action(call.topic).lookup) is not None:
+            if not call.path:  # the facts of the real job say nothing about an invented case
+                return None
+            content = self._add_real_answer(ctx, content, job, terms.source)
+            if isinstance(content, Unreadable):
+                return None
         reading = read_content(get_history(ctx), ctx.control.keys, content)
         if isinstance(reading, Unreadable):
             return None
@@ -220,6 +227,17 @@ class _ProbeMaker:
             if isinstance(event, Decision) and self._source.kind == "audit" and event.decision != "DENY":
                 return self._build_sample(ctx, intent, job, event, call.output)
         return None
+
+    def _add_real_answer(self, ctx: GateContext, content: Content, job: JobEntry, source: str) -> Content | Unreadable:
+        """Give a probe the looked-up facts of the real request. The user's lookup must never see an invented call."""
+        real, intent = self._source, content.intent
+        facts = [fact for fact in real.facts if fact.source == source]
+        answer = LookupAnswer(
+            lookup_id="", job_id="", agent_id="", job_hash="", worker_id="", facts=facts, texts=real.looked_up
+        )
+        scanners = ctx.control.policy.get_action(intent.topic).scanners
+        job.lookups = Lookups(answer=answer, scanned={scanner.name: [] for scanner in scanners})
+        return add_answers(ctx, content, job.lookups)
 
     def _build_sample(
         self, ctx: GateContext, intent: Intent, job: JobEntry, decision: Decision, output: Any

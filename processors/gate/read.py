@@ -28,6 +28,7 @@ from sluicegate.policies.output.marks import has_mark
 from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.policies.rules.facts import DONE_BEFORE
 from sluicegate.policies.rules.features import SHAPE_BINS, TARGET_BITS, hash_shape, hash_target
+from sluicegate.policies.rules.lookups import LookedUp
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.policies.snapshot.reasons import asks_once, iter_scopes
 from sluicegate.policies.snapshot.subject import (
@@ -60,13 +61,13 @@ from sluicegate.schemas.payload import (
 )
 from sluicegate.schemas.sealing import AES_256_GCM, Keyring, with_key_id
 from sluicegate.schemas.session import Session
-from sluicegate.schemas.signed_requests import INVALID_USER
+from sluicegate.schemas.signed_requests import INVALID_USER, peek_claim
 from sluicegate.schemas.titles import Title, TitlePart, seal_title
 
 DIGEST_CHARS: Final = 32
 KEYED_FIELDS: Final = ("retry_key", "action_hash", "scopes", "file_marks")
 """The fields of a reading that only a holder of the agents' master key can compute."""
-DETECTED_FIELDS: Final = ("tags", "has_redaction_mark", "scopes", "file_marks", "effects")
+DETECTED_FIELDS: Final = ("tags", "findings", "has_redaction_mark", "scopes", "file_marks", "effects")
 """The fields of a reading that depend on the version of the detectors."""
 
 
@@ -80,6 +81,10 @@ class Content(NamedTuple):
     """Whether ``intent`` is the result of edits that were applied in this step."""
     text: bytes = b""
     """The payload as JSON."""
+    message: str = ""
+    """The user's words, whoever has reported them, if a rule tests them. They can only make a decision stricter."""
+    looked_up: LookedUp | None = None
+    """What the job's lookup and scanners have answered; None until they have been asked."""
 
 
 class Unreadable(NamedTuple):
@@ -104,6 +109,7 @@ def open_content(ctx: GateContext, intent: Intent, approval: Resolution | None =
         text, salt = ctx.control.keys.open(intent.payload)
         payload = parse_strict(text)
         session = _open_session(ctx, intent)
+        message = _open_message(ctx, intent)
         if needs_signed_user_check(ctx, intent):
             signed_request = _decrypt_session(ctx, intent).signed_request
             if not matches_signed_user(ctx, intent, signed_request):
@@ -113,9 +119,16 @@ def open_content(ctx: GateContext, intent: Intent, approval: Resolution | None =
     except (SealingError, BadPayload) as error:
         return Unreadable("malformed", str(error))
     if job_hash(text, intent.topic, intent.agent_id, intent.risk_tags, salt) != intent.job_hash:
-        message = "the job hash does not match payload, topic, agent, tags and salt; compute it again"
-        return Unreadable("hash_mismatch", message)
-    return Content(intent, payload, session, is_edited, text)
+        fault = "the job hash does not match payload, topic, agent, tags and salt; compute it again"
+        return Unreadable("hash_mismatch", fault)
+    return Content(intent, payload, session, is_edited, text, message)
+
+
+def _open_message(ctx: GateContext, intent: Intent) -> str:
+    if not ctx.control.policy.list_message_tags(intent.topic):
+        return ""
+    claimed = _decrypt_session(ctx, intent)
+    return f"{claimed.request}\n{peek_claim(claimed.signed_request, 'request') or ''}"
 
 
 def _open_session(ctx: GateContext, intent: Intent) -> Session:
@@ -195,7 +208,15 @@ def inspect_content(history: ReadingHistory, content: Content) -> Findings:
     intent = content.intent
     has_file_mark = history.build_mark_test(intent)
     return inspect_payload(
-        history.policy, intent.topic, intent.agent_id, content.payload, content.session, has_file_mark
+        history.policy,
+        intent.topic,
+        intent.agent_id,
+        content.payload,
+        content.session,
+        has_file_mark,
+        looked_up=content.looked_up,
+        message=content.message,
+        tenant=intent.tenant,
     )
 
 
@@ -206,6 +227,7 @@ def build_reading(history: ReadingHistory, keys: Keyring, content: Content, find
     reading = Reading(
         facts=to_recorded_facts(findings.facts, action),
         tags=[*findings.tags],
+        findings=[*findings.outbound],
         schema_violation=findings.schema_violation,
         references=action.read_references(payload),
         scopes=[*_iter_scopes(history, keys, content, findings)],
@@ -302,6 +324,7 @@ def restrict_reading(policy: CompiledPolicy, content: Content, reading: Reading)
         reading,
         facts=to_recorded_facts(get_read_facts(policy, intent.topic, reading), action),
         tags=sorted(policy.list_derivable_tags(intent.topic).intersection(reading.tags)),
+        findings=reading.findings if action.outbound else [],
         schema_violation=None if action.payload_schema is None else reading.schema_violation,
         scopes=[replace(scope, subject=with_key_id(scope.subject, key_id), rules=[]) for scope in reading.scopes],
         title=with_key_id(reading.title, key_id),

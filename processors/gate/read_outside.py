@@ -86,7 +86,7 @@ def _read_copy(
 def read_numbers(policy: CompiledPolicy, content: Content) -> list[Fact]:
     """Return a job's declared facts. They are cheap to read, and an unread job must still count in its agent's sums."""
     action = policy.get_action(content.intent.topic)
-    return to_recorded_facts(extract_declared_facts(action, content.payload), action)
+    return to_recorded_facts(extract_declared_facts(action, content.payload, content.looked_up), action)
 
 
 def _assume_worst(policy: CompiledPolicy, content: Content, numbers: list[Fact]) -> Reading:

@@ -13,16 +13,17 @@ from copy import deepcopy
 
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.ask import choose_whom_to_ask
-from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, list_shares
+from sluicegate.processors.gate.cross_agent import assume_no_other_jobs
 from sluicegate.processors.gate.judge import judge
-from sluicegate.processors.gate.state import CrossAgentAnswer, GateContext, JobEntry
+from sluicegate.processors.gate.state import GateContext, JobEntry
 from sluicegate.schemas.events import Intent, Reading
 
 
 def refuse_at_request_limit(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> bool:
     """Refuse a job that has just arrived if it needs a request beyond the limit. Return whether it was refused."""
     count, limit = ctx.state.open_requests, ctx.control.settings.open_requests_max
-    is_accepted = job.submission_seq <= ctx.state.seq
+    # Whether a job with a lookup needs a request is known only after the answer.
+    is_accepted = job.submission_seq <= ctx.state.seq or ctx.control.policy.get_action(intent.topic).lookup is not None
     if count < limit or is_accepted or not _needs_request(ctx.build_scratch(), intent, deepcopy(job), reading):
         return False
     ctx.refuse(
@@ -41,7 +42,6 @@ def refuse_at_request_limit(ctx: GateContext, intent: Intent, job: JobEntry, rea
 
 def _needs_request(scratch: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> bool:
     # The desk has not been asked about other jobs yet. A job that needs a request only because of them is held later.
-    own_shares = {share.window: share.amount for share in list_shares(scratch, intent, reading)}
-    supplied = list_cross_agent_facts(scratch.control.policy, intent.topic, reading, CrossAgentAnswer(None, own_shares))
+    supplied = assume_no_other_jobs(scratch, intent, reading)
     ruling = judge(scratch, intent, job, reading, trust.get_level(scratch, intent.topic), supplied)
     return choose_whom_to_ask(scratch, intent, job, ruling) is None

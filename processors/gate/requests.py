@@ -99,7 +99,7 @@ def open_request(
 
 def _add_reading(ctx: GateContext, request: ApprovalRequest, reading: Reading) -> None:
     """Add what the gate has read. Words that a front end has signed replace those that the agent reports."""
-    request.effects = reading.effects
+    request.effects, request.findings = reading.effects, reading.findings
     request.session = reading.signed_session or request.session
     trusts_adapter = ADAPTER in ctx.control.policy.get_action(request.topic).request_from
     request.is_session_trusted = trusts_adapter or reading.signed_session is not None
@@ -224,7 +224,7 @@ def build_job_request(
             "thresholds": terms.thresholds,
             "extension_sec": terms.extension_sec,
             "counts_working_hours": terms.counts_working_hours,
-            "editable": list(policy.get_editable_paths(rules)),
+            "editable": list(policy.get_editable_paths(rules, intent.topic)),
         }
         queue, tier = terms.queue, terms.tier
     elif kind == "lost_attempt":
@@ -263,6 +263,7 @@ def build_job_request(
         user_source=intent.user_source,
         correlation_id=intent.correlation_id,
         facts=facts,
+        looked_up=job.looked_up_texts,
         level=trust.get_level(ctx, intent.topic),
         chain=job.chain,
         **term_fields,

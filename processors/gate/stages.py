@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from sluicegate.policies.rules.evaluate import Judgement
 from sluicegate.processors.base.chains import Inquiry
 from sluicegate.processors.base.shares import has_left_window, is_in_past_slice
-from sluicegate.processors.gate import audits, trust
+from sluicegate.processors.gate import audits, lookups, trust
 from sluicegate.processors.gate.ask import Choice, ask, choose_whom_to_ask
 from sluicegate.processors.gate.cross_agent import list_cross_agent_facts, renew_shared_amounts, request_comparison
 from sluicegate.processors.gate.earlier_agents import ask_next_round
@@ -74,12 +74,26 @@ EDITS_BYTES_MAX: Final = 16_384
 
 def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     """Read a job and take it through the other stages, even if an earlier decision allowed the job."""
-    intent, approval = content.intent, job.approval
+    if job.approval.model_id is not None:  # the new policy may no longer let that model decide this job
+        job.approval.model_id = None
+        job.approval.invalidate()
+    _begin_judgement(ctx, content, job)
+
+
+def _begin_judgement(ctx: GateContext, content: Content, job: JobEntry) -> None:
+    approval = job.approval
     approval.is_complete, approval.break_glass_id, approval.break_glass_until_ms = False, None, 0
-    if approval.model_id is not None:  # the new policy may no longer let that model decide this job
-        approval.model_id = None
-        approval.invalidate()
-    reading = read_within_budget(ctx, content)
+    lookups.expire_answers(ctx, content.intent, job)
+    _read_and_go_on(ctx, content, job)
+
+
+def _read_and_go_on(ctx: GateContext, content: Content, job: JobEntry) -> None:
+    """Read a job. One with a lookup or a scanner is read twice: before they are asked, and with their answers."""
+    intent = content.intent
+    answered: Content | Unreadable = content
+    if job.lookups is not None and lookups.has_fresh_answers(ctx, job):
+        answered = ctx.control.read_sealed(lookups.add_answers, ctx, content, job.lookups)
+    reading = answered if isinstance(answered, Unreadable) else read_within_budget(ctx, answered)
     if isinstance(reading, Unreadable):
         close_unreadable(ctx, intent, job, reading)
         return
@@ -94,9 +108,9 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
 
 
 def _gather_inputs(ctx: GateContext, content: Content, job: JobEntry, reading: Reading, inquiry: Inquiry) -> None:
-    """Judge a job that was read, unless it must first wait for an answer about other agents."""
+    """Judge a job that was read, unless it must first wait for its lookup or for an answer about other agents."""
     intent = content.intent
-    if _waits_for_chain(ctx, content, job, reading, inquiry):
+    if _waits_for_chain(ctx, content, job, reading, inquiry) or lookups.request_answers(ctx, intent, job, reading):
         return
     if ctx.control.policy.get_cross_agent_facts(intent.topic):
         request_comparison(ctx, intent, job, reading)  # `resume` continues when the desk has answered
@@ -119,10 +133,14 @@ def decide_on_reading(
 ) -> None:
     """Judge a job that was read, and then ask, grant or deny. ``supplied`` are the facts that it has waited for."""
     ruling = judge(ctx, intent, job, reading, trust.get_level(ctx, intent.topic), supplied)
+    lookups.use_answers(ctx, intent, job, ruling)
+    had_approval = bool(job.approval.met)
     choice = choose_whom_to_ask(ctx, intent, job, ruling)
     if choice is None:
         hold_job(ctx, intent, job, REQUEST_LIMIT_SCOPE, reading)  # a paused job must not get past the limit either
         return
+    if choice.asks != "nobody" or not had_approval:
+        lookups.remember_approved_facts(ctx, job, ruling.computed.subject)
     request_id = ask(ctx, intent, job, ruling, choice)
 
     decision = _journal_decision(ctx, intent, job, ruling, choice, request_id)
@@ -159,8 +177,9 @@ def _deny(ctx: GateContext, intent: Intent, job: JobEntry, ruling: Ruling) -> No
     # The agent is not to blame for what has changed while its job waited: the policy, the time, or a reviewer's edit.
     is_as_submitted = job.submitted_under == describe_conditions(ctx, intent)
     rules, subject = ruling.rules, ruling.computed.subject
-    if subject.earlier_levels:  # nor for the level of another agent, which could otherwise get a workflow demoted
-        rules = [*ctx.control.policy.judge(replace(subject, earlier_levels=())).rules]
+    # Nor for looked-up facts, or for the level of another agent, which could otherwise get a workflow demoted.
+    if (known := replace(lookups.hide_answers(ctx, subject), earlier_levels=())) != subject:
+        rules = [*ctx.control.policy.judge(known).rules]
     # A job for which a person was to be asked could not have run unsupervised.
     if is_as_submitted and intent.ask is None and trust.is_policy_violation(rules):
         trust.record_violation(ctx, "policy_violation", intent.job_id)
@@ -180,6 +199,7 @@ def _journal_decision(
     observed = judgement.observed
     # A rule requires an approval, but something else has already satisfied it, such as a permit.
     is_exempt = judgement.decision == "REQUIRE_APPROVAL" and choice.asks == "nobody"
+    is_stopped = judgement.decision == "DENY" or choice.asks != "nobody"
     offer = PermitOffer() if choice.asks == "nobody" else job.approval.offer
     model_until_ms = None
     if choice.first_review is not None and choice.first_review.user_can_confirm:
@@ -201,6 +221,7 @@ def _journal_decision(
         errors=list(judgement.errors),
         constraints=to_canonical_json(choice.constraints),
         reason=judgement.reason,
+        message=policy.get_message(ruling.rules, computed.subject.facts) if is_stopped else "",
         policy_snapshot=policy.snapshot_name,
         policy_digest=policy.snapshot_digest,
         pool=action.pool,
@@ -261,6 +282,8 @@ def resume(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         decide_on_reading(ctx, intent, job, pending.reading, supplied)
     elif pending and pending.reading is not None and pending.inquiry:
         _gather_inputs(ctx, content, job, pending.reading, pending.inquiry)
+    elif lookups.has_fresh_answers(ctx, job):
+        _read_and_go_on(ctx, content, job)
     elif job.approval.is_complete:
         _grant_after_wait(ctx, content, job, pending)
     else:
@@ -276,6 +299,11 @@ def _grant_after_wait(ctx: GateContext, content: Content, job: JobEntry, pending
     intent, is_renewed = content.intent, pending is not None and pending.cross_agent_answer is not None
     inquiry = Inquiry() if pending is None or pending.inquiry is None else pending.inquiry
     has_same_policy = job.judged.policy_digest == ctx.control.policy.snapshot_digest
+    if has_same_policy and ctx.control.policy.get_action(intent.topic).lookup is not None:
+        job.judged.again_after = job.approval.request_id
+        judge_again = decide if _is_outdated(ctx, intent, job) else _begin_judgement
+        judge_again(ctx, content, job)  # in any case, its looked-up facts have expired
+        return
     needs_levels = has_same_policy and not is_renewed and any(agent_id != ctx.key for agent_id in job.judged.levels)
     if needs_levels and _waits_for_chain(ctx, content, job, None, inquiry):
         return

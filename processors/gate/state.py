@@ -3,7 +3,7 @@
 Each agent has one `GateState` with its counters, and one `JobEntry` for each of its jobs. A job is in one of these
 phases:
 
-    held         it is new, is paused, or waits for a comparison or for room among the agent's open requests
+    held         it is new, is paused, or waits for a lookup, a comparison or room among the agent's open requests
     asked        it waits for reviewers
     confirming   it waits for the agent's user
     granted      it has a grant, and the gate waits for the result
@@ -45,6 +45,7 @@ from sluicegate.schemas.events import (
     Intent,
     JobOutcome,
     JobState,
+    LookupAnswer,
     Permit,
     Question,
     Reading,
@@ -54,6 +55,7 @@ from sluicegate.schemas.events import (
     Scope,
     Sealed,
     Share,
+    TextFinding,
 )
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
@@ -191,6 +193,29 @@ class PendingJudgement(msgspec.Struct, kw_only=True, omit_defaults=True):
     cross_agent_answer: CrossAgentAnswer | None = None
     inquiry: Inquiry | None = None
     """The questions about the agents that have handed the job on, if the job waits for those."""
+
+
+class Lookups(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """What a job's lookup and scanners were asked, and what they have answered; see `lookups.py`."""
+
+    awaited: dict[str, tuple[str, str]] = {}
+    """The scanner (empty for the lookup) and the pool of each question that has no answer yet, by its id."""
+    timeout_ms: int = 0
+    """How long the answers may take after the first timer; 0 once that has fired."""
+    policy_digest: str = ""
+    job_hash: str = ""
+    """With ``policy_digest``, under which policy and about which payload the questions were asked."""
+    is_fresh: bool = False
+    """Whether the wait has just ended, so that the job can be judged on these answers."""
+    answer: LookupAnswer | None = None
+    scanned: dict[str, list[TextFinding]] = {}
+    """The findings of each scanner that has answered."""
+    facts: list[Fact] = []
+    """The looked-up facts of the latest judgement, for the handler."""
+    approved: dict[str, float | bool | None] = {}
+    """The looked-up facts that the job's approvals or permits are about."""
+    has_worsened: bool = False
+    """Whether the latest judgement has dropped those approvals, because its facts are worse."""
 
 
 class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -388,11 +413,17 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
     withdrawn_because: str | None = None
     """The reason of a withdrawal that waits for a request or an attempt to end; empty if it gave no reason."""
     pending: PendingJudgement | None = None
+    lookups: Lookups | None = None
     counted: Counted = msgspec.field(default_factory=Counted)
     judged: Judged = msgspec.field(default_factory=Judged)
     approval: Approval = msgspec.field(default_factory=Approval)
     attempt: Attempt = msgspec.field(default_factory=Attempt)
     sample: Sample | None = None
+
+    @property
+    def looked_up_texts(self) -> Sealed | None:
+        """The encrypted texts in the latest answer of the job's lookup."""
+        return None if self.lookups is None or self.lookups.answer is None else self.lookups.answer.texts
 
 
 def read_time_facts(ctx: GateContext, intent: Intent) -> dict[str, bool | None]:
@@ -538,6 +569,8 @@ def hold_job(ctx: GateContext, intent: Intent, job: JobEntry, scope: str, readin
         job.hold_sec = min(settings.hold_max_sec, job.hold_sec * 2) if job.hold_sec else settings.hold_first_sec
         job.hold_until_ms = ctx.at_ms + job.hold_sec * 1000
     job.pending = None  # other jobs go on meanwhile, so this one is read and compared again
+    if job.lookups is not None:
+        job.lookups.is_fresh = False
     mark_in_flight(ctx, job)  # otherwise a pause would be a way around the agent's limits
     job.phase = "held"
     ctx.journal(

@@ -36,10 +36,12 @@ from sluicegate.processors.base.requests import withdraw_request
 from sluicegate.processors.gate import (
     audits,
     conversation_grants,
+    conversation_jobs,
     conversations,
     cross_agent,
     earlier_agents,
     identical_calls,
+    lookups,
     permit_store,
     permits,
     probe_draws,
@@ -61,6 +63,7 @@ from sluicegate.processors.gate.limits import (
     check_rate_limit,
     refuse_if_bad_sender,
 )
+from sluicegate.processors.gate.private_facts import move_private_facts
 from sluicegate.processors.gate.questions import on_answer, on_question
 from sluicegate.processors.gate.read import ERASED, Content, open_content
 from sluicegate.processors.gate.requests import open_request
@@ -105,6 +108,7 @@ from sluicegate.schemas.events import (
     IncidentRecorded,
     Intent,
     JobOutcome,
+    LookupAnswer,
     NotWithdrawn,
     PermitCommandForwarded,
     PermitsRecalled,
@@ -403,6 +407,13 @@ def on_compared(ctx: GateContext, event: ComparisonAnswered) -> None:
     resume(ctx, decode_intent(ctx, job), job)
 
 
+def on_lookup_answer(ctx: GateContext, event: LookupAnswer) -> None:
+    """Store the answer of a lookup or a scanner, and resume the job if it waits for no other."""
+    job = load_job(ctx, event.job_id)
+    if lookups.accept_answer(ctx, event, job) and job is not None:
+        resume(ctx, decode_intent(ctx, job), job)
+
+
 def on_relayed(ctx: GateContext, event: Relayed) -> None:
     """Handle a message about work that this agent has handed on, or that was handed to it."""
     if event.question is not None:
@@ -660,6 +671,9 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
         ctx.set_timer(timer_name(job_id), job.hold_until_ms)
     elif job.phase == "confirming":
         end_unconfirmed(ctx, decode_intent(ctx, job), job, is_withdrawn=False)
+    elif job.lookups is not None and job.lookups.awaited:
+        if lookups.on_timer(ctx, job_id, job, job.lookups):
+            resume(ctx, decode_intent(ctx, job), job)
     elif job.pending is not None:
         close_job(ctx, decode_intent(ctx, job), job, "expired", NO_ANSWER_REASON, "gate")
     else:
@@ -667,8 +681,10 @@ def on_timer(ctx: GateContext, event: TimerFired) -> None:
 
 
 def finish(ctx: GateContext) -> None:
-    """End a step: journal changes of the agent's score, and forward events about a workflow's job to its run."""
+    """End a step: journal changes of the agent's score, hide looked-up facts, and tell a workflow's run."""
     trust.journal_scores(ctx)
+    conversation_jobs.record_jobs(ctx)
+    move_private_facts(ctx)
     forward_to_run(ctx)
 
 
@@ -677,6 +693,7 @@ HANDLERS: Final[Handlers[GateState]] = {
     (INTENTS, Withdrawal): on_withdrawal,
     (INTENTS, Reinstatement): on_reinstatement,
     (INTENTS, Answer): on_answer,
+    (INTENTS, LookupAnswer): on_lookup_answer,
     (INTENTS, Confirmation): on_confirmation,
     (INTENTS, Delivery): conversations.on_delivery,
     (INTENTS, UserRequest): conversations.on_user_request,

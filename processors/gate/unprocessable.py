@@ -31,7 +31,16 @@ from sluicegate.schemas.ids import BY_FAILSAFE, CLOSED_BY_REVIEW
 from sluicegate.streams.contract.topics import INCIDENTS, INTENTS
 
 REASON: Final = "an input about this job could not be processed; see `sluicegate dead-letters`"
-_ONLY_ASKING: Final = (ev.Intent, ev.Answer, ev.Delivery, ev.UserRequest, ev.Reinstatement, ev.Question)
+_ONLY_ASKING: Final = (
+    ev.Intent,
+    ev.Answer,
+    ev.Delivery,
+    ev.UserRequest,
+    ev.Reinstatement,
+    ev.Question,
+    ev.LookupAnswer,
+)
+"""The inputs without which no job goes further. A job whose lookup is not answered goes to a person."""
 _ABOUT_ONE_JOB: Final = (ev.Withdrawal, ev.Confirmation, ev.ComparisonAnswered, ev.TimerFired)
 
 

@@ -5,10 +5,10 @@ and what it may get depends on who it is:
 
     an agent                   the keys of its own jobs; it can create those of the current month
     the agent API              the same in an agent's name, and their seeds, as does an agent with `key_seeds`
-    a worker pool              the keys of the jobs for which it has a voucher, and of their unreviewed outputs
+    a worker pool              the keys of the jobs for which it has a voucher, their lookups and unreviewed outputs
     a reviewer                 the keys of a request that they may read; that of a held output after a recorded view
     a model                    the key of an open approval request that it is asked to answer
-    gate, workflows            seeds, from which the keys of jobs derive
+    gate, workflows            seeds, from which the keys of jobs derive; the gate also those of lookups
     outputs, the auditor       seeds, including those of held outputs; the auditor also gets backups
     an operator                no keys, but an operator can erase them
 
@@ -40,7 +40,15 @@ from sluicegate.processors.keys.ledger import KeyManager
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
 from sluicegate.schemas.events import KeyIssued
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, WORKFLOW
-from sluicegate.schemas.key_ids import UNREVIEWED, KeyId, parse_key_id, request_digits, to_job_key_id, to_month
+from sluicegate.schemas.key_ids import (
+    LOOKED_UP,
+    UNREVIEWED,
+    KeyId,
+    parse_key_id,
+    request_digits,
+    to_job_key_id,
+    to_month,
+)
 from sluicegate.schemas.titles import title_key
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.folder import write_private
@@ -289,7 +297,9 @@ class KeyResponder:
             raise KeyRefused("not_current", f"a new key must be for the current month, not for {key_id.month}")
 
     def _check_service(self, kind: str, key_id: KeyId, request: KeyRequest) -> None:
-        if key_id.request and kind not in ("outputs", "auditor"):
+        # The texts of lookups are in the same tree as held outputs. The gate cannot read a topic with those outputs.
+        may_read = kind in ("outputs", "auditor") or (kind, key_id.request) == ("gate", LOOKED_UP)
+        if key_id.request and not may_read:
             raise KeyRefused("not_yours", f"`{kind}` gets no keys of held outputs")
         if request.create and (kind != "workflows" or not key_id.agent_id.startswith(WORKFLOW)):
             raise KeyRefused("not_yours", f"`{kind}` may not make keys of `{key_id.agent_id}`")
@@ -305,7 +315,8 @@ class KeyResponder:
         request_id = request.request_id
         if not request_id or request.create or request.key_id not in self._get_key_ids(request_id):
             raise KeyRefused("not_yours", f"`{request.key_id}` is not a key of the approval request that you named")
-        if key_id.request and (key_id.request != request_digits(request_id) or not self._has_viewed(request_id, name)):
+        is_output = key_id.request not in ("", LOOKED_UP)
+        if is_output and (key_id.request != request_digits(request_id) or not self._has_viewed(request_id, name)):
             text = f"`{name}` has not viewed the output of request `{request_id[:80]}`; view it first"
             raise KeyRefused("not_viewed", text)
 
@@ -317,7 +328,7 @@ class KeyResponder:
     def _check_pool(self, name: str, key_id: KeyId, voucher: str, request: KeyRequest) -> None:
         if name == AGENT_POOL:  # an agent API reads the results of all agents, also of those without a token
             raise KeyRefused("not_yours", f"pool `{name}` gets no keys; an agent API asks in the name of the agent")
-        if key_id.request not in ("", UNREVIEWED) or request.create:
+        if key_id.request not in ("", UNREVIEWED, LOOKED_UP) or request.create:
             raise KeyRefused(
                 "not_yours", f"`{request.key_id}` is not the key of a job, and pool `{name}` gets no other keys"
             )

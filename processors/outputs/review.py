@@ -206,7 +206,7 @@ def _build_request(
     policy = ctx.control.policy
     action = policy.get_action(attempt.topic)
     # This step does not have the payload. Its facts are passed as unknown, so that an amount does not count as small.
-    unknown_facts = dict.fromkeys(action.facts)
+    unknown_facts = dict.fromkeys(action.fact_names)
     subject = RequestedAction(event.agent_id, attempt.topic, frozenset(action.risk_tags), unknown_facts)
     queue, tier = policy.requests.choose_queue_and_tier(action, subject)
     return build_request(

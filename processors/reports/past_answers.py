@@ -39,6 +39,9 @@ class ReplayedJob(msgspec.Struct):
     has_other_policy: bool = False
     """Whether that decision was made under another policy than the tried one."""
     would_ask: ev.Asked = "nobody"
+    lookup_id: str = ""
+    """The question to its lookup, until the answer has come."""
+    answer: ev.LookupAnswer | None = None
 
 
 class _UsedScopes(msgspec.Struct):

@@ -42,6 +42,8 @@ from sluicegate.processors.gate.facts import (
     renew_amounts,
 )
 from sluicegate.processors.gate.judge import UNKNOWN_PARENT, Ruling, add_requested_approval, is_only_observed
+from sluicegate.processors.gate.lookups import derive_lookup_id
+from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.processors.gate.read import Content, Unreadable, open_content
 from sluicegate.processors.gate.state import (
     NOT_RUN,
@@ -64,9 +66,10 @@ from sluicegate.processors.reports.impact import (
     format_rules,
 )
 from sluicegate.processors.reports.past_answers import ReplayedJob
+from sluicegate.processors.reports.past_lookups import NOT_LOOKED_UP, add_recorded_answers
 from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.effects import Effect
-from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     Ancestor,
     Cause,
@@ -83,10 +86,13 @@ from sluicegate.schemas.events import (
     Intent,
     Journal,
     LevelChanged,
+    LookupAnswer,
+    LookupAwaited,
     Noted,
     PermitEnded,
     PermitEvent,
     PermitGiven,
+    PrivateFacts,
     Reading,
     ReadingEvent,
     Refused,
@@ -102,6 +108,7 @@ from sluicegate.streams.contract.topics import (
     AUTONOMY,
     COMMANDS,
     DECISIONS,
+    FACTS,
     INCIDENTS,
     INTENTS,
     PERMITS,
@@ -119,6 +126,7 @@ REQUIRED_TOPICS: Final = (
     RESOLUTIONS,
     COMMANDS,
     PERMITS,
+    FACTS,
 )
 """The topics whose records a replay of the log needs."""
 INTENT_DELETED_REASON: Final = "the intent is not in the log any more, or is long before the period"
@@ -197,9 +205,13 @@ class _LogIndex:
         """When an agent's level first changed from its initial one."""
         self._settings: dict[str | None, list[tuple[int, StepSettings]]] = {}
         self._permit_events: DiskLists[Position, bytes] = DiskLists(Position, bytes)
-        for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS, PERMITS):
+        self._private_facts: DiskDict[tuple[str, int], PrivateFacts] = DiskDict(tuple[str, int], PrivateFacts)
+        self._has_private_facts = bool(self._records.count_topics(FACTS))
+        for record in self._records.iter_records(RESOLUTIONS, AUTONOMY, COMMANDS, PERMITS, FACTS):
             event = self._codec.decode_or_none(record.value)
-            if record.topic == RESOLUTIONS and isinstance(event, Resolution) and event.origin == "gate":
+            if record.topic == FACTS and isinstance(event, PrivateFacts):
+                self._private_facts[event.agent_id, event.event_seq] = event
+            elif record.topic == RESOLUTIONS and isinstance(event, Resolution) and event.origin == "gate":
                 self.requests[event.request_id] = _to_ending(event)
                 if event.kind == "break_glass":
                     self.reviews[event.agent_id, event.job_id] = event.outcome
@@ -226,6 +238,8 @@ class _LogIndex:
         wanted_key = None if agent_id is None else agent_id.encode()
         for record in progress.count(self._records.iter_records(DECISIONS)):
             event = self._codec.decode_or_none(record.value) if wanted_key in (None, record.key) else None
+            if self._has_private_facts and isinstance(event, ReadingEvent):
+                event = restore_private_facts(event, self._private_facts.get((event.agent_id, event.seq)))
             if isinstance(event, Journal):
                 yield decode_key(record.key), event
 
@@ -323,13 +337,15 @@ class LogReplay:
         if event.seq == event.submission_seq and isinstance(intent := self._log.find_input(event.cause), Intent):
             self._jobs[key] = ReplayedJob(intent, create_job(gate, intent, event.submission_seq))
         job = self._jobs.get(key)
+        if job is not None:
+            self._follow_lookup(job, event)
         if isinstance(event, Decision):
             self._on_decision(gate, job, event)
         elif job is None:
             return
         elif isinstance(event, Held) and event.scope == REQUEST_LIMIT_SCOPE and job.decision is None:
             # The decision is deferred, but the gate has judged the job and added it to the history at this time.
-            gate.judge(job.intent, job.entry, _read_again(gate, job.intent, event).reading)
+            gate.judge(job.intent, job.entry, _read_again(gate, job, event).reading)
         elif isinstance(event, Granted):
             renew_amounts(get_history(gate), job.entry.counted)
         elif isinstance(event, ConfirmationRecorded):
@@ -339,6 +355,14 @@ class LogReplay:
             if event.outcome in NOT_RUN or event.is_refused:
                 release_amounts(gate, event.job_id, job.entry.counted, event.outcome)
             self._on_closed(gate, job, event)
+
+    def _follow_lookup(self, job: ReplayedJob, event: SubmissionEvent) -> None:
+        """Keep the answer of a job's lookup, which is the input of one of the job's next events."""
+        answer = self._log.find_input(event.cause) if job.lookup_id else None
+        if isinstance(answer, LookupAnswer) and answer.lookup_id == job.lookup_id:
+            job.lookup_id, job.answer = "", answer
+        if isinstance(event, LookupAwaited) and event.reading is not None:
+            job.lookup_id, job.answer = derive_lookup_id(event.agent_id, event.job_id, event.seq), None
 
     def _on_decision(self, gate: DryGate, job: ReplayedJob | None, event: Decision) -> None:
         if job is not None and job.decision is None:
@@ -369,7 +393,7 @@ class LogReplay:
     def _judge_again(self, gate: DryGate, job: ReplayedJob, event: Decision) -> None:
         policy, intent = gate.control.policy, job.intent
         job.decision, job.has_other_policy = event, event.policy_digest != policy.snapshot_digest
-        content, reading, effects = _read_again(gate, intent, event)
+        content, reading, effects = _read_again(gate, job, event)
         # No policy changes what a reviewer has denied, so the log says whether such a denial ends this job.
         was_denied_before = event.rules in ([identical_calls.DENIED_BEFORE], [identical_calls.ASK_AFTER_DENIAL])
         job.entry.chain = self._rebuild_chain(policy, event)
@@ -472,17 +496,22 @@ class _ReadAgain(NamedTuple):
     effects: tuple[Effect, ...] = ()
 
 
-def _read_again(gate: DryGate, intent: Intent, event: ReadingEvent) -> _ReadAgain:
+def _read_again(gate: DryGate, job: ReplayedJob, event: ReadingEvent) -> _ReadAgain:
     """Read a job under the tried policy. If its content cannot be decrypted, the reading is the recorded one."""
+    intent = job.intent
     content, recorded = open_content(gate, intent), event.reading or Reading()
     if isinstance(content, Unreadable):
         return _ReadAgain(ERASED if content.code == PAYLOAD_ERASED else SEALED, gate.adopt_reading(intent, recorded))
     if recorded.is_unread:  # it might crash this process too
         return _ReadAgain(UNREAD, recorded)
     try:
-        reading, effects = gate.read(content)
+        if (answered := add_recorded_answers(gate, content, job.answer, recorded)) is None:
+            return _ReadAgain(NOT_LOOKED_UP, gate.adopt_reading(intent, recorded))
+        reading, effects = gate.read(answered)
     except KeyErased:
         return _ReadAgain(ERASED, gate.adopt_reading(intent, recorded))
+    except SealingError:
+        return _ReadAgain(SEALED, gate.adopt_reading(intent, recorded))
     except UnknownFiles:
         return _ReadAgain(UNKNOWN_FILES, gate.adopt_reading(intent, recorded))
     reading.call_hash = recorded.call_hash

@@ -114,6 +114,10 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.RequestTitle: "the desk receives the title for request {request_id}",
     ev.RequestTitled: "request {request_id} gets the title of the edited job",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
+    ev.LookupAwaited: f"{JOB} waits for its lookup or its scanners",
+    ev.Lookup: f"pool {{pool}} is asked about {JOB}{{scanner:, for the scanner @}}",
+    ev.LookupAnswer: f"{{worker_id}} answers {{has_failed:with an error }}about {JOB}",
+    ev.PrivateFacts: f"the gate records the facts about {JOB} that agents cannot read",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.state:: the same action is @}}"
     "{same.job_id:, job @}{same.agent_id: of @}",

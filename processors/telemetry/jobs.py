@@ -23,6 +23,7 @@ from sluicegate.schemas.events import (
     Decision,
     Granted,
     Held,
+    LookupAwaited,
     Parked,
     Quarantined,
     Result,
@@ -140,6 +141,8 @@ def _time_stages(job: TracedJob, seen: JournalEntry, *, has_moved: bool) -> None
     match event:
         case Held() if job.current_stage is None or job.current_stage.name != "paused":
             job.enter("paused", input_ms)
+        case LookupAwaited() if event.reading is not None:
+            job.enter("look up facts", input_ms)
         case Compared():
             job.enter("compare with other agents", input_ms)
         case Decision():

@@ -25,7 +25,14 @@ from sluicegate.streams.control.members import ROOT_OPERATOR
 from sluicegate.streams.keys.identity import KEY_ID, Ed25519Verifier, check_signature
 from sluicegate.streams.keys.renewals import list_keys_ever
 
-_FROM_STEPS: Final = (topics.DECISIONS, topics.RESULTS, topics.APPROVAL_EVENTS, topics.AUDITS, topics.PERMITS)
+_FROM_STEPS: Final = (
+    topics.DECISIONS,
+    topics.FACTS,
+    topics.RESULTS,
+    topics.APPROVAL_EVENTS,
+    topics.AUDITS,
+    topics.PERMITS,
+)
 _FROM_OPERATORS: Final = (topics.COMMANDS, topics.SNAPSHOTS)
 INDEXED_TOPICS: Final = (*_FROM_STEPS, *_FROM_OPERATORS)
 """A record of any other topic is in a proof only as the cause of one of these."""

@@ -369,7 +369,7 @@ class _Selection:
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
             elif isinstance(event, ev.CorrectionAccepted):
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
-            elif isinstance(event, (ev.Held, ev.Compared)) and event.cause.topic == RESULTS:
+            elif isinstance(event, (ev.Held, ev.Compared, ev.LookupAwaited)) and event.cause.topic == RESULTS:
                 # The policy at that time says whether the job was safe to retry.
                 yield from self._find_last(ACTIVATIONS, 1, event.control_offset)
         for verdict in self._list(ev.VerdictAccepted):

@@ -24,6 +24,7 @@ import msgspec
 
 from sluicegate.processors.base.context import ERASED_REASON, ProcessorStep, WriteBuffer
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.processors.gate.probe_draws import PendingProbe
 from sluicegate.processors.gate.probes import Probe, build_probe
 from sluicegate.processors.gate.state import GateContext
@@ -41,12 +42,15 @@ from sluicegate.schemas.events import (
     AuditDrawn,
     Command,
     DeadLetter,
+    Event,
     Intent,
     KeysErased,
     Output,
+    PrivateFacts,
     ProbeDrawn,
     Quarantined,
     ReadingEvent,
+    Refused,
     Relay,
     Result,
     SecondReviewDrawn,
@@ -60,6 +64,7 @@ from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.engine import OutputRecord, Position, Record, Store, get_position
 from sluicegate.streams.contract.topics import (
     DEAD_LETTERS,
+    FACTS,
     INTENTS,
     OUTPUTS,
     REQUESTS,
@@ -316,6 +321,20 @@ class Replayer:
                 self._asked_hashes[event.agent_id, event.question.seq, event.to_key] = event.question.call_hash
         self._indexed = True
 
+    def _restore_private_facts(self, event: Event) -> Event:
+        if not isinstance(event, ReadingEvent | Refused):
+            return event
+        cause = event.cause.topic, event.cause.partition, event.cause.offset
+        return restore_private_facts(event, self._private_facts.get((cause, event.seq)))
+
+    @cached_property
+    def _private_facts(self) -> DiskDict[tuple[Position, int], PrivateFacts]:
+        """The events on `job.facts`, by the cause and the number of their journal events."""
+        found: DiskDict[tuple[Position, int], PrivateFacts] = DiskDict(tuple[Position, int], PrivateFacts)
+        for event in iter_events(self._codec, self._records.iter_records(FACTS), PrivateFacts):
+            found[(event.cause.topic, event.cause.partition, event.cause.offset), event.event_seq] = event
+        return found
+
     def _get_asked_hash(self, question: tuple[str, int, str]) -> str:
         self._build_index()
         return self._asked_hashes.get(question) or ""
@@ -358,7 +377,7 @@ class Replayer:
         # The second run takes what it cannot read from the journal.
         self._build_index()
         is_unreadable = bool(first.erased) or self._keys.was_withheld
-        answers = RecordedAnswers(events, self._requests, self._intents)
+        answers = RecordedAnswers([*map(self._restore_private_facts, events)], self._requests, self._intents)
         answers.is_output_removed = is_output_removed
         answers.has_older_findings = has_other_detectors
         replay.substitutes = {**replay.substitutes, **answers.substitutes}

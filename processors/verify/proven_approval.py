@@ -27,11 +27,11 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from sluicegate.policies.people.offers import is_barred
-from sluicegate.policies.people.requests import RequestedAction, Requirement, merge_permits
+from sluicegate.policies.people.requests import RequestedAction, Requirement, is_review_rule, merge_permits
 from sluicegate.policies.people.shifts import is_long_enough, list_duty
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.people.thresholds import CountedVerdict, Thresholds, list_named_groups
-from sluicegate.policies.rules.evaluate import Subject
+from sluicegate.policies.rules.evaluate import FactValue, Subject
 from sluicegate.policies.snapshot.reasons import (
     Reasons,
     can_user_confirm,
@@ -96,6 +96,25 @@ class _Submission:
         """The constraints that people have signed, each as JSON."""
         self.edits: list[Edit] = []
         self.is_approved_by_model = False
+        self.policy_digest = ""
+        self.approved_facts: dict[str, FactValue] = {}
+        """The looked-up facts on which the requirements were met."""
+
+
+def _drop_expired_approvals(judged: JudgedIntent, submission: _Submission) -> None:
+    """Forget what has met the rules of earlier decisions, if it does not count for this one."""
+    decision, policy = judged.decision, judged.control.policy
+    lookup = policy.get_action(decision.topic).lookup
+    # A model's approval outlasts its decision only for the lookup that comes before every grant.
+    is_same_question = lookup is not None and decision.policy_digest == submission.policy_digest
+    has_model_expired = submission.is_approved_by_model and not (is_same_question and decision.asks == "nobody")
+    asks = decision.decision == "REQUIRE_APPROVAL"
+    is_worse = asks and lookup is not None and policy.has_worse_facts(judged.subject, submission.approved_facts)
+    if has_model_expired or is_worse:
+        submission.met, submission.bases, submission.is_approved_by_model = {}, [], False
+    submission.policy_digest = decision.policy_digest
+    if lookup is not None and (decision.asks != "nobody" or not submission.met):
+        submission.approved_facts = lookup.select_own(judged.subject.facts)
 
 
 class ApprovalChecker:
@@ -188,8 +207,7 @@ class ApprovalChecker:
         """Find out what met the rules of a decision. Call it in the order of the decisions."""
         decision = judged.decision
         submission = self._submissions.setdefault(decision.submission_seq, _Submission())
-        if submission.is_approved_by_model:  # A model's approval does not outlast its decision.
-            submission.met, submission.bases, submission.is_approved_by_model = {}, [], False
+        _drop_expired_approvals(judged, submission)
         if decision.decision == "REQUIRE_APPROVAL":
             ways = self._list_ways(judged, submission)
         elif decision.observed is not None and decision.observed.decision in ("REQUIRE_APPROVAL", "DENY"):
@@ -210,14 +228,14 @@ class ApprovalChecker:
         The list is empty if the decision has opened a request that was not approved.
         """
         decision = judged.decision
-        if any(rule.layer == GATE_LAYER for rule in decision.rules):
+        if any(rule.layer == GATE_LAYER and not is_review_rule(rule) for rule in decision.rules):
             # The gate adds its own rule when earlier constraints no longer fit the policy. It then asks from scratch.
             submission.met, submission.bases, submission.constraints = {}, [], []
         policy, requested = judged.control.policy, RequestedAction.from_subject(judged.subject)
         unmet = policy.requests.list_unmet(decision.rules, policy.get_action(decision.topic), requested, submission.met)
         if unmet or decision.request_id:  # The gate also asks again if a second reviewer has disagreed.
             self._meet_rules(judged, unmet, submission)
-        emergency = self._find_emergency_access(judged)
+        emergency = None if any(map(is_review_rule, unmet)) else self._find_emergency_access(judged)
         required = (one for rule in decision.rules for one in judged.list_requirements(rule))
         ways = [submission.met.get(one, emergency) or "" for one in required]
         renamed = self._find_renames(decision.request_id or "")

@@ -26,6 +26,7 @@ from sluicegate.policies.snapshot.subject import (
     evaluate_conditions,
     extract_declared_facts,
     find_claimed_tags,
+    list_classes,
     merge_tags,
 )
 from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
@@ -33,7 +34,7 @@ from sluicegate.processors.gate.judge import UNKNOWN_PARENT, add_requested_appro
 from sluicegate.processors.gate.requests import GATE_LAYER
 from sluicegate.processors.verify.recorded_reading import ERASED_PAYLOAD
 from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.events import Decision, Intent, RuleRef
+from sluicegate.schemas.events import LOOKUP_SOURCES, Decision, Intent, RuleRef
 from sluicegate.schemas.tool_definitions import definition_hash
 
 
@@ -62,8 +63,7 @@ def recompute_decision(
     recorded_tags = set(decision.risk_tags)
     if not tags <= recorded_tags:
         return "it lacks risk tags of the action or of the intent"
-    can_detect_tags = action.reads_arguments or action.phrases
-    if tags != recorded_tags and not can_detect_tags:
+    if not recorded_tags - tags <= policy.list_derivable_tags(intent.topic):
         return "it has risk tags that are neither the action's nor the intent's"
 
     recorded = {fact.name: fact.typed_value for fact in decision.facts}
@@ -88,7 +88,7 @@ def recompute_decision(
     if not _policy_gives_decision(policy, texts, intent, decision, subject):
         return "the policy gives another decision, other rules, another reason or tighter constraints for these facts"
     reading = decision.reading
-    read_facts = [fact for fact in decision.facts if fact.source in ("payload", "condition")]
+    read_facts = [fact for fact in decision.facts if fact.source in ("payload", "condition", *LOOKUP_SOURCES)]
     if reading is None or reading.facts != read_facts or recorded_tags != {*tags, *reading.tags}:
         return "its facts or risk tags are not those of its reading"
     return subject
@@ -108,7 +108,7 @@ def _is_same_fact(recorded: FactValue, recomputed: FactValue) -> bool:
 def _list_default_facts(policy: CompiledPolicy, intent: Intent) -> dict[str, FactValue]:
     """Return the facts that a job has, except windows, each with its value when the decision does not record it."""
     has_confidence = policy.has_confidence(policy.get_agent_class(intent.agent_id))
-    facts: dict[str, FactValue] = dict.fromkeys((*policy.between, *policy.get_action(intent.topic).facts))
+    facts: dict[str, FactValue] = dict.fromkeys((*policy.between, *policy.get_action(intent.topic).fact_names))
     facts.update(COMPUTED_FACTS)
     for compiled in policy.get_conditions(intent.topic):
         facts[compiled.name] = False
@@ -121,7 +121,8 @@ def _recompute_facts(policy: CompiledPolicy, intent: Intent, payload: Any) -> di
     """Return the facts that follow from the intent, and from the payload if it is there."""
     action = policy.get_action(intent.topic)
     has_payload = payload is not ERASED_PAYLOAD
-    facts = extract_declared_facts(action, payload) if has_payload else {}
+    declared = extract_declared_facts(action, payload) if has_payload else {}
+    facts = {name: value for name, value in declared.items() if name in action.facts}  # see `proven_lookup.py`
     if policy.has_confidence(policy.get_agent_class(intent.agent_id)):
         facts[CONFIDENCE] = intent.confidence
     holds = evaluate_conditions(policy, intent.topic, intent.agent_id, payload if has_payload else {}, NO_SESSION)
@@ -129,7 +130,7 @@ def _recompute_facts(policy: CompiledPolicy, intent: Intent, payload: Any) -> di
         name = compiled.condition.fact
         if name in AGENT_FACTS:
             facts[compiled.name] = holds[compiled.name]
-        elif has_payload:
+        elif has_payload and name in action.text_facts:
             # A condition on a path depends on the agent's folder, which is in the encrypted session.
             needs_session = intent.session is not None and action.text_facts[name].kind == "path"
             if not needs_session:
@@ -234,6 +235,7 @@ def _build_subject(
         has_redaction_mark=REDACTION_MARK in failed_checks,
         changed_tool=intent.tool_hash if has_changed else None,
         is_unread=_is_unread(decision),
+        finding_classes=list_classes(decision.reading.findings if decision.reading else ()),
         claimed_tags=find_claimed_tags(
             action, intent.agent_id, intent.risk_tags, decision.reading.tags if decision.reading else ()
         ),

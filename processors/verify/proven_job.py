@@ -41,6 +41,7 @@ from sluicegate.processors.verify.proven_decision import (
     is_within,
     recompute_decision,
 )
+from sluicegate.processors.verify.proven_lookup import check_lookup
 from sluicegate.processors.verify.proven_model import find_answer_fault
 from sluicegate.processors.verify.proven_order import GATE_EVENTS, REVIEW_EVENTS, iter_order_faults
 from sluicegate.processors.verify.proven_records import Entry, ProvenRecords
@@ -276,6 +277,7 @@ class JobChecker:
             if isinstance(subject, str):
                 self._fail(f"{name} cannot be recomputed: {subject}")
                 return
+            self._check_lookup(control, decision)
             self._approvals.add_decision(JudgedIntent(decision, intent, control, subject))
             follows = f"{name} follows from policy {decision.policy_snapshot}"
             if is_denied_before(decision):
@@ -297,6 +299,29 @@ class JobChecker:
             self._check_user(record, intent)
             if decision.submitted_hash and edit is not None:
                 self._check_edit(decision.job_hash, edit)
+
+    def _check_lookup(self, control: Control, decision: ev.Decision) -> None:
+        """Check a decision's looked-up facts, and that no later grant rests on them."""
+        action = control.policy.get_action(decision.topic)
+        if action.outbound:
+            self._report.not_proven.append("the findings in the outbound text; `verify` shows those")
+        if action.lookup is None:
+            return
+        fault, proven = check_lookup(self._records, action.lookup, decision)
+        if fault is not None:
+            self._fail(f"the decision {decision.decision} {fault}")
+        if proven is not None:
+            self._report.checked.append(proven)
+            self._report.not_proven.append("that the lookup's answer was true, and conditions on looked-up texts")
+        later: list[ev.Decision | ev.Granted] = [
+            *self._records.list_own(ev.Decision),
+            *self._records.list_own(ev.Granted),
+        ]
+        for event in sorted((event for event in later if event.seq > decision.seq), key=lambda event: event.seq):
+            if isinstance(event, ev.Decision):
+                return
+            if event.cause != decision.cause:
+                self._fail(f"attempt {event.attempt} was granted after a wait, without looking its facts up again")
 
     def _is_activated_by_operator(self, decision: ev.Decision) -> bool:
         """Return whether the decision's policy was activated before the decision, and only by operators."""

@@ -35,7 +35,7 @@ from sluicegate.schemas.ids import (
 )
 
 GATE_EVENTS: Final = (
-    *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.AttemptLost),
+    *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.LookupAwaited, ev.AttemptLost),
     *(ev.Reopened, ev.Closed, ev.ConfirmationRecorded),
 )
 REVIEW_EVENTS: Final = (ev.AttemptStarted, ev.AttemptReopened, ev.AttemptEnded, ev.Quarantined, ev.Result)
@@ -96,6 +96,7 @@ class _Submission:
         self._decision: ev.Decision | None = None
         self._granted: ev.Granted | None = None
         self._awaits_answer = False
+        self._lookup_ids: Sequence[str] = ()
         self._is_lost = False
         """Whether a worker was lost. Then the job may have taken effect, and every other end is `unknown`."""
         self._is_overdue = False
@@ -125,8 +126,12 @@ class _Submission:
         match self.phase, cause:
             case "held" | "confirming", ev.TimerFired() if self.phase == "confirming" or self._awaits_answer:
                 return self._accept_close(events, "expired", "gate")
-            case ("new", ev.Intent()) | ("held", ev.TimerFired() | ev.ComparisonAnswered() | ev.Relayed()):
-                return self._accept_progress(events)
+            case ("new", ev.Intent()) | (
+                "held",
+                ev.TimerFired() | ev.ComparisonAnswered() | ev.Relayed() | ev.LookupAnswer(),
+            ):
+                is_awaited = not isinstance(cause, ev.LookupAnswer) or cause.lookup_id in self._lookup_ids
+                return is_awaited and self._accept_progress(events)
             case "held" | "confirming", ev.Withdrawal():
                 return self._accept_close(events, "withdrawn", f"agent/{events[0].agent_id}")
             case _, ev.Confirmation() as confirmation:
@@ -202,13 +207,16 @@ class _Submission:
             return False
         policies = self._records.list_policies()
         # The events of a waiting job do not name their policy, so for those any policy in the proof may have applied.
-        if not isinstance(answer, (ev.Held, ev.Compared)):
+        if not isinstance(answer, (ev.Held, ev.Compared, ev.LookupAwaited)):
             policies = [policy for policy in policies if policy.snapshot_digest == decision.policy_digest]
         return any(policy.get_action(decision.topic).retry_safe for policy in policies)
 
     def _accept_progress(self, events: Sequence[ev.SubmissionEvent]) -> bool:
         """Accept what the gate can write about a job that is free to go on: a hold, a decision, a grant or an end."""
+        self._lookup_ids = ()
         match events:
+            case [ev.LookupAwaited() as waiting]:
+                self.phase, self._awaits_answer, self._lookup_ids = "held", False, waiting.lookup_ids
             case [ev.Held() | ev.Compared()]:
                 self.phase, self._awaits_answer = "held", isinstance(events[0], ev.Compared)
             case [ev.Decision() as decision, *rest] if decision.after_lost_attempt == self._is_lost:

@@ -17,6 +17,7 @@ import msgspec
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.control import Control, load_policy, load_snapshot_terms
+from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import WORKFLOW
@@ -35,11 +36,18 @@ E = TypeVar("E")
 Entry = tuple[Record, ev.Event]
 
 
+def _restore(event: ev.Event, private: Mapping[tuple[str, int], ev.PrivateFacts]) -> ev.Event:
+    if not isinstance(event, ev.ReadingEvent):
+        return event
+    facts = private.get((event.agent_id, event.seq))
+    return restore_private_facts(event, facts if facts is not None and facts.cause == event.cause else None)
+
+
 class ProvenRecords:
     """The decoded records of a proof whose file is intact. ``trusted`` are the keys that it lists.
 
     Attributes:
-        entries: The records that had an effect, by position, oldest first.
+        entries: The records that had an effect, by position, oldest first. Decisions have their private facts again.
         snapshots: The policies that an operator has published, by digest.
     """
 
@@ -52,7 +60,8 @@ class ProvenRecords:
             (record, event) for record, event in entries if is_allowed_on_topic(type(event).__name__, record.topic)
         ]
         allowed.sort(key=lambda entry: get_time_order(entry[0]))
-        self.entries = {get_position(record): (record, event) for record, event in allowed}
+        private = {(one.agent_id, one.event_seq): one for _, one in allowed if isinstance(one, ev.PrivateFacts)}
+        self.entries = {get_position(record): (record, _restore(event, private)) for record, event in allowed}
         self.snapshots: dict[str, Snapshot] = {}
         self._controls: list[Control] = [Control(ControlState(), tenant, None, keys) for keys in self._key_sets]
         """Every combination of a policy, or no policy, with a set of keys. A signature may be valid under any one."""

@@ -22,7 +22,7 @@ from sluicegate.policies.workflows.run import Run
 from sluicegate.policies.workflows.state_machine import RunStateMachine
 from sluicegate.policies.workflows.steps import NameResolver
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.gate import read, read_outside
+from sluicegate.processors.gate import lookups, read, read_outside
 from sluicegate.processors.outputs import content_review, review
 from sluicegate.processors.outputs.content_review import (
     UNREADABLE,
@@ -64,6 +64,7 @@ class RecordedAnswers(RecordedReading):
         """Whether the archive has removed a raw output of the job."""
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
             read.open_content: self.open_content,
+            lookups.add_answers: self.add_answers,
             read.read_content: self.read_content,
             read_outside.read_numbers: self.read_numbers,
             read.disclose_subject: self.disclose_subject,

@@ -18,11 +18,13 @@ from typing import Final, TypeVar
 
 from msgspec.structs import replace
 
-from sluicegate.policies.snapshot.compile import CompiledPolicy
-from sluicegate.processors.gate import read, read_outside
-from sluicegate.processors.gate.facts import AgentHistory
+from sluicegate.policies.rules.conditions import is_condition_name
+from sluicegate.policies.rules.facts import LOOKUP_FAILED
+from sluicegate.policies.snapshot.compile import Action, CompiledPolicy
+from sluicegate.processors.gate import lookups, read, read_outside
+from sluicegate.processors.gate.facts import AgentHistory, to_recorded_facts
 from sluicegate.processors.gate.read import Content, Unreadable
-from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, GateContext
+from sluicegate.processors.gate.state import LOST_ATTEMPT_SUFFIX, GateContext, Lookups
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import KeyWithheld
 from sluicegate.schemas.sealing import Keyring, with_key_id
@@ -73,12 +75,25 @@ class RecordedReading:
                 self.used_recorded = True
                 return Unreadable("malformed", event.reason.removesuffix(LOST_ATTEMPT_SUFFIX))
         reading = self._reading
-        has_findings = reading.tags or reading.effects or reading.schema_violation or reading.has_redaction_mark
+        has_findings = (
+            reading.findings
+            or reading.tags
+            or reading.effects
+            or reading.schema_violation
+            or reading.has_redaction_mark
+        )
         self.used_recorded |= bool(has_findings or reading.edited or reading.action_hash)
         if approval is not None and (edited := reading.edited) is not None:
             payload = replace(intent.payload, nonce=edited.payload.nonce, content=edited.payload.content)
             intent = replace(intent, payload=payload, job_hash=edited.job_hash)
         return Content(intent, ERASED_PAYLOAD, is_edited=approval is not None)
+
+    def add_answers(self, ctx: GateContext, content: Content, answers: Lookups) -> Content | Unreadable:
+        """As `lookups.add_answers`. If the texts cannot be decrypted, the job is treated like an erased one."""
+        if (answered := lookups.add_answers(ctx, content, answers)) != read.ERASED:
+            return answered
+        looked_up = lookups.combine_answers(ctx, content.intent, answers, {})
+        return content._replace(payload=ERASED_PAYLOAD, looked_up=looked_up)
 
     def read_content(self, history: AgentHistory, keys: Keyring, content: Content) -> ev.Reading:
         """As `read.read_content`, with the recorded value of each field that cannot be computed here."""
@@ -86,7 +101,7 @@ class RecordedReading:
         recorded = read.restrict_reading(history.policy, content, self._reading)
         if content.payload is ERASED_PAYLOAD:
             self.used_recorded |= action.reads_arguments
-            return recorded
+            return replace(recorded, facts=_take_numbers_from_answer(action, content, recorded.facts))
         taken: set[str] = set()
 
         def hash_if_possible(text: str) -> str:
@@ -111,7 +126,8 @@ class RecordedReading:
         if content.payload is not ERASED_PAYLOAD:
             return read_outside.read_numbers(policy, content)
         recorded = read.restrict_reading(policy, content, self._reading)
-        return [fact for fact in recorded.facts if fact.source == "payload"]
+        numbers = [fact for fact in recorded.facts if not is_condition_name(fact.name)]
+        return _take_numbers_from_answer(policy.get_action(content.intent.topic), content, numbers)
 
     def disclose_subject(self, keys: Keyring, scope: ev.Scope) -> ev.Sealed | None:
         """As `read.disclose_subject`, or the envelope in the decision's offer if the key is missing."""
@@ -121,3 +137,18 @@ class RecordedReading:
         return with_key_id(
             next((one.subject for one in offered if one.digest == scope.digest), None), scope.subject.key_id
         )
+
+
+def _take_numbers_from_answer(action: Action, content: Content, recorded: list[ev.Fact]) -> list[ev.Fact]:
+    """Return the recorded facts with the looked-up numbers of the signed answer, which no erasure removes."""
+    if action.lookup is None:
+        return recorded
+    looked_up = content.looked_up
+    has_failed = next((fact.typed_value for fact in recorded if fact.name == LOOKUP_FAILED), None)
+    if looked_up is not None:  # only the journal still knows whether the texts were all there
+        texts = {name: "" for name, kind in action.lookup.kinds.items() if kind == "text"}
+        looked_up = looked_up._replace(
+            values={**texts, **looked_up.values}, has_failed=looked_up.has_failed or has_failed is True
+        )
+    answered = {fact.name: fact for fact in to_recorded_facts(action.lookup.read_facts(looked_up), action)}
+    return [answered.get(fact.name, fact) for fact in recorded]

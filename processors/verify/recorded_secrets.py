@@ -38,6 +38,7 @@ from sluicegate.schemas.events import (
     Journal,
     LoginAccepted,
     LoginChecked,
+    LookupAwaited,
     Noted,
     Quarantined,
     ReadingEvent,
@@ -45,6 +46,7 @@ from sluicegate.schemas.events import (
     Result,
 )
 from sluicegate.schemas.ids import BY_KAFKA
+from sluicegate.streams.contract.topics import GRANTS_PREFIX
 from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, Signer, Verifier, parse_principal
 
 T = TypeVar("T")
@@ -185,7 +187,9 @@ class ReplayControl(Control):
 
         This is safe to take as recorded: a forged refusal could only have kept a job from running.
         """
-        if not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
+        pool = topic.removeprefix(GRANTS_PREFIX)
+        is_unasked = any(isinstance(event, LookupAwaited) and pool in event.unwritable_pools for event in self._events)
+        if not is_unasked and not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
             return True
         self.assumed.add("topic_missing")
         return False

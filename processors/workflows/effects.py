@@ -257,7 +257,7 @@ def list_unlocked(loaded: LoadedRun, step: Step, ask: Ask, carrier_id: str) -> l
     for action in waiting:
         payload = loaded.values.predict_payload(run, action)
         unlocked.append(describe_unlocked(policy, ask, action, payload))
-        unlocked[-1].has_amount = AMOUNT in policy.get_action(action.topic).facts
+        unlocked[-1].has_amount = AMOUNT in policy.get_action(action.topic).fact_names
         if payload is not None:
             unlocked[-1].call_hash = compute_call_hash(
                 loaded.ctx, loaded.start.agent_id, action.topic, msgspec.json.decode(_to_json(payload))

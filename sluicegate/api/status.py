@@ -13,7 +13,7 @@ A call that has ended without a usable output gets one of four kinds of message.
     unknown            it may have run, so it must not be repeated
 
 The message never quotes the policy. A rule's reason often names a limit, and a model that knew the limit could stay
-just below it. The reason is in a separate field, for the agent's logs.
+just below it. The reason is in a separate field, for the agent's logs. Only a rule's `message` is meant for the model.
 """
 
 from __future__ import annotations
@@ -126,6 +126,8 @@ def build_job_status(
         status.message = MARK_WRITTEN
     elif status.state == "denied" and (DENIED_BEFORE.layer, DENIED_BEFORE.id) in rules:
         status.message = DENIED_AGAIN
+    if job.decision is not None and job.decision.message and status.state in ("waiting", "denied"):
+        status.message += f' You may tell the user: "{job.decision.message}"'
     return status
 
 

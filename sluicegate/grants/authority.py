@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from sluicegate.grants.decision import WorkerControl
-from sluicegate.schemas.events import Grant
+from sluicegate.schemas.events import Grant, Lookup
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import to_kafka_name
 from sluicegate.streams.keys.identity import Verifier, check_signature
@@ -36,12 +36,12 @@ def find_signature_fault(
     return "grant_unsigned", f"it is not signed by a gate that this worker trusts ({checked.code or 'wrong_signer'})"
 
 
-def get_grant_scope(grant: Grant) -> tuple[str, str, list[str], str, list[str]]:
+def get_grant_scope(grant: Grant | Lookup) -> tuple[str, str, list[str], str, list[str]]:
     """Return what the scopes of commands are matched against: agent, topic, risk tags, job and earlier agents."""
     return grant.agent_id, grant.topic, grant.judged_tags, grant.job_id, grant.earlier_agent_ids
 
 
-def describe_revocation(grant: Grant, control: WorkerControl) -> str | None:
+def describe_revocation(grant: Grant | Lookup, control: WorkerControl) -> str | None:
     """Return a message that says who revoked a grant, or None if it is not revoked."""
     revocation = control.find_revocation(grant.control_offset, *get_grant_scope(grant))
     if revocation is None:

@@ -23,6 +23,7 @@ from typing import Any, Final, Protocol
 
 import msgspec
 
+from sluicegate.grants.lookups import open_facts
 from sluicegate.schemas.errors import BadPayload, KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import Grant
 from sluicegate.schemas.payload import job_hash, parse_strict
@@ -96,11 +97,12 @@ class EnforcedLimits(msgspec.Struct, frozen=True):
 
 
 class Start(msgspec.Struct, frozen=True):
-    """Run the job with this payload and these constraints."""
+    """Run the job with this payload and these constraints. ``facts`` are the looked-up facts of its decision."""
 
     payload: Any
     constraints: dict[str, Any]
     limits: EnforcedLimits = EnforcedLimits()
+    facts: dict[str, Any] = {}
 
 
 class Wait(msgspec.Struct, frozen=True):
@@ -149,6 +151,7 @@ def judge_grant(
         return Refuse("grant_misrouted", f"the grant is for {destination}, not for tenant `{tenant}`, pool `{pool}`")
     try:
         content, salt = (keys or NoKeyring()).open(grant.payload)
+        facts = open_facts(grant, keys or NoKeyring())
     except KeyErased as error:
         if grant.grant_id in seen:
             return _refuse_repeat(grant)
@@ -166,7 +169,7 @@ def judge_grant(
         return Lapse()
     if paused is not None:
         return Wait(paused)
-    return Start(*parsed)
+    return Start(*parsed, facts=facts)
 
 
 def _verify_and_parse(

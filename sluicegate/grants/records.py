@@ -1,6 +1,7 @@
 """Build the Kafka records with which a worker or the agent API reports about a grant and its attempt.
 
-`Output` goes to `job.outputs`, and all other events go to `job.starts`. Some typical sequences:
+`Output` goes to `job.outputs`, `LookupAnswer` to `job.intents`, and all other events to `job.starts`.
+Some typical sequences:
 
     the job succeeds              Started, Progressed (a heartbeat), ..., Output
     the handler raises an error   Started, Output (with the error), Ended
@@ -19,6 +20,7 @@ from typing import Any
 
 import msgspec
 
+from sluicegate.grants.lookups import Answer
 from sluicegate.grants.outcomes import (
     ERROR_CHARS_MAX,
     Breach,
@@ -28,6 +30,8 @@ from sluicegate.grants.outcomes import (
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import KeyErased, SealingError, Unavailable
 from sluicegate.schemas.events import (
+    BY_APPLICATION,
+    BY_WORKER,
     Breached,
     Ended,
     EndKind,
@@ -35,17 +39,19 @@ from sluicegate.schemas.events import (
     Grant,
     GrantRefused,
     Lapsed,
+    Lookup,
+    LookupAnswer,
     Output,
     Progressed,
     Started,
     StopAnswered,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.key_ids import to_unreviewed_key_id
+from sluicegate.schemas.key_ids import to_lookup_key_id, to_unreviewed_key_id
 from sluicegate.schemas.payload import SALT_BYTES, hash_payload
 from sluicegate.schemas.sealing import Keyring, NoKeyring, to_output_event_id
 from sluicegate.streams.contract.engine import Headers, OutputRecord, Record
-from sluicegate.streams.contract.topics import DEFAULT_TENANT, OUTPUTS, STARTS, to_kafka_name
+from sluicegate.streams.contract.topics import DEFAULT_TENANT, INTENTS, OUTPUTS, STARTS, to_kafka_name
 from sluicegate.streams.kafka.client import build_event_headers, build_signed_headers
 from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.request import KeyRefused
@@ -171,7 +177,8 @@ class WorkerEvents:
     def list_key_ids(self, grant: Grant) -> list[str]:
         """Return the ids of the keys that an attempt needs. A grant with a malformed key id needs none."""
         try:
-            return [grant.payload.key_id, self._get_output_key_id(grant)]
+            of_lookup = [] if grant.looked_up is None else [grant.looked_up.key_id]
+            return [grant.payload.key_id, self._get_output_key_id(grant), *of_lookup]
         except SealingError:
             return []
 
@@ -228,3 +235,25 @@ class WorkerEvents:
         record_id = derive_id("stop", grant.grant_id, response.command_id)
         fields = {"command_id": response.command_id, "answer": response.answer, "detail": response.detail}
         return self._build_attempt_record(STARTS, grant, StopAnswered, record_id, headers, **fields)
+
+    def build_lookup_answer(self, lookup: Lookup, answer: Answer, headers: Headers = ()) -> OutputRecord:
+        """Build the record that answers the gate's question. Raises as `Keyring.seal`."""
+        texts = None
+        if content := answer.encode_texts():
+            # An application knows its own answer, and the agent API has only the keys that its agent may have.
+            key_id = lookup.payload.key_id if lookup.pool == AGENT_POOL else to_lookup_key_id(lookup.payload.key_id)
+            texts = self._keys.seal(content, os.urandom(SALT_BYTES), key_id, lookup.lookup_id)
+        source = BY_APPLICATION if lookup.pool == AGENT_POOL else BY_WORKER
+        event = LookupAnswer(
+            lookup_id=lookup.lookup_id,
+            job_id=lookup.job_id,
+            agent_id=lookup.agent_id,
+            job_hash=lookup.job_hash,
+            worker_id=self._worker_id,
+            has_failed=answer.has_failed,
+            facts=[msgspec.structs.replace(fact, source=source) for fact in answer.facts],
+            texts=texts,
+            findings=[*answer.findings],
+        )
+        trace_headers = tuple(pair for pair in headers if pair[0] == "traceparent")
+        return self._build_record(INTENTS, lookup.agent_id, event, derive_id("answer", lookup.lookup_id), trace_headers)

@@ -18,6 +18,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import datetime, timedelta
+from functools import partial
 from itertools import count
 from pathlib import Path
 from typing import Any, Final, Self, TypedDict, TypeVar, Unpack
@@ -54,7 +55,7 @@ from sluicegate.testing.job import Job, Run
 from sluicegate.testing.tenant import TENANT, Tenant, agent_key, bundle_for_tests, person_key
 from sluicegate.testing.worker import Worker
 from sluicegate.worker.handler.call import Handler
-from sluicegate.worker.handlers import Credentials
+from sluicegate.worker.handlers import Credentials, FunctionKind
 
 H = TypeVar("H", bound=Handler)
 E = TypeVar("E")
@@ -283,6 +284,35 @@ class Gate:
             return handler
 
         return register
+
+    def lookup(self, topics: str) -> Callable[[H], H]:
+        """Register a lookup. Jobs that wait for one get their answer at once.
+
+        Without a lookup, a job waits until `advance` passes its `lookup_timeout_sec`, and then goes to a person.
+
+        Args:
+            topics: The pattern of topics; `*` matches any characters.
+
+        Returns:
+            A decorator, as `Worker.lookup` does.
+        """
+        return partial(self._register_function, "lookup", topics)
+
+    def scanner(self, name: str) -> Callable[[H], H]:
+        """Register a scanner. Jobs that wait for it get their answer at once.
+
+        Args:
+            name: The name by which actions list it.
+
+        Returns:
+            A decorator, as `Worker.scanner` does.
+        """
+        return partial(self._register_function, "scanner", name)
+
+    def _register_function(self, kind: FunctionKind, glob: str, function: H) -> H:
+        self._worker.add_function(kind, glob, function)
+        self.run()
+        return function
 
     # --- reviewers
 

@@ -11,8 +11,18 @@ from collections.abc import Mapping
 from typing import Any, Protocol, TypeVar
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
+from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.events import ApprovalRequest, Decision, Event, GrantRefused, RunEnded, StepChanged
+from sluicegate.schemas.events import (
+    ApprovalRequest,
+    Decision,
+    Event,
+    GrantRefused,
+    PrivateFacts,
+    RunEnded,
+    StepChanged,
+    TextFinding,
+)
 from sluicegate.schemas.sealing import NoKeyring
 
 E = TypeVar("E")
@@ -90,7 +100,23 @@ class Job:
     @property
     def facts(self) -> dict[str, float | None]:
         """The facts behind the decision, such as `{"amount_usd": 40.0}`; None for a fact that could not be read."""
-        return {fact.name: fact.value for event in self._decisions[-1:] for fact in event.facts}
+        return {fact.name: fact.value for event in self._list_last_decision() for fact in event.facts}
+
+    @property
+    def findings(self) -> tuple[TextFinding, ...]:
+        """The findings in the job's outbound text, each with its `kind`, `field`, `start` and `end`."""
+        readings = (event.reading for event in self._list_last_decision())
+        return tuple(finding for reading in readings if reading is not None for finding in reading.findings)
+
+    @property
+    def message(self) -> str:
+        """What the rules that hold or deny the job tell the model; empty if they have no `message`."""
+        return "".join(event.message for event in self._decisions[-1:])
+
+    def _list_last_decision(self) -> list[Decision]:
+        """The latest decision, if there is one, with the parts that its agent cannot read."""
+        private = {(event.agent_id, event.event_seq): event for event in self._gate.events(PrivateFacts)}
+        return [restore_private_facts(one, private.get((one.agent_id, one.seq))) for one in self._decisions[-1:]]
 
     @property
     def constraints(self) -> dict[str, Any]:

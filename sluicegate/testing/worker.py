@@ -11,13 +11,17 @@ import asyncio
 import inspect
 import time
 from collections.abc import Collection, Mapping
-from typing import Any, Final
+from typing import Any, Final, Generic, TypeVar
+
+import msgspec
 
 from sluicegate.grants.authority import get_grant_scope
 from sluicegate.grants.decision import RUNTIME, Lapse, Refuse, Start, Wait, judge_grant
+from sluicegate.grants.lookups import open_question
 from sluicegate.grants.outcomes import Breach
 from sluicegate.grants.records import WorkerEvents
-from sluicegate.schemas.events import Grant
+from sluicegate.schemas.events import Grant, Lookup
+from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.testing import network
 from sluicegate.testing.tenant import CODEC, TENANT, WORKERS, Tenant
@@ -29,16 +33,19 @@ from sluicegate.worker.handler.frames import Raised, Returned, SpendResponse
 from sluicegate.worker.handler.monitor_process import Ended
 from sluicegate.worker.handler.process import ExitInfo, spend_from
 from sluicegate.worker.handler.stopping import Stopping
-from sluicegate.worker.handlers import Credentials, Handlers
+from sluicegate.worker.handlers import Credentials, FunctionKind, Handlers
+from sluicegate.worker.lookups import Question, plan_call, read_exit
 
 NAME: Final = "test"
+G = TypeVar("G", Grant, Lookup)
 
 
-class _Attempt:
+class _Attempt(Generic[G]):
     """A running handler: its budgets, its time limit, and the breaches that were prevented."""
 
-    def __init__(self, grant: Grant, record: Record, start: Start, began_ms: int) -> None:
-        self.grant, self.record, self.limits = grant, record, start.limits
+    def __init__(self, grant: G, record: Record, start: Start, began_ms: int) -> None:
+        self.grant: G = grant
+        self.record, self.limits = record, start.limits
         self.breaches: list[Breach] = []
         self.stopping = Stopping()
         self.raised: BaseException | None = None
@@ -74,11 +81,10 @@ class Worker:
     def __init__(self, tenant: Tenant, credentials: Credentials | None) -> None:
         self._tenant = tenant
         self._handlers = Handlers(credentials=credentials)
-        self._functions: list[Handler] = []
         self._events = WorkerEvents(CODEC, NAME)
         self._events.set_signer(WORKERS, lambda: tenant.log.clock_ms)
         self._taken: set[str] = set()
-        self._running: list[_Attempt] = []
+        self._running: list[_Attempt[Grant]] = []
         self.raised: dict[str, BaseException] = {}
         """What the handler of each failed job raised, by job id."""
 
@@ -92,12 +98,32 @@ class Worker:
     ) -> None:
         """Register a handler, as `sluicegate.clients.Worker.handles` does."""
         self._handlers.add(topics, handler, limits=limits, spends=spends, enforces=enforces)
-        self._functions.append(handler)
 
     def work(self) -> bool:
-        """Process the first grant that can be taken now; return whether there was one."""
+        """Process the first lookup, or else the first grant, that can be taken now; return whether there was one."""
+        lookups = self._tenant.read_by_type(Lookup)
+        if any(self._answer(lookup, record) for record, lookup in lookups if lookup.lookup_id not in self._taken):
+            return True
         grants = self._tenant.read_by_type(Grant)
         return any(self._process_grant(grant, record) for record, grant in grants if grant.grant_id not in self._taken)
+
+    def add_function(self, kind: FunctionKind, glob: str, function: Handler) -> None:
+        """Register a lookup or a scanner, as `sluicegate.Worker` does."""
+        self._handlers.build_decorator(kind, glob)(function)
+
+    def _answer(self, lookup: Lookup, record: Record) -> bool:
+        """Answer a question; return False if it must wait, is too old, or has no function."""
+        index, log = self._handlers.find_function(lookup), self._tenant.log
+        time_left_ms = Question(record, lookup).deadline_ms - log.clock_ms
+        if index is None or time_left_ms <= 0 or self._tenant.state().find_pause(*get_grant_scope(lookup)):
+            return False
+        self._taken.add(lookup.lookup_id)
+        message, start = plan_call(lookup, open_question(lookup, NoKeyring()), self._handlers, time_left_ms / 1000)
+        attempt = _Attempt(lookup, record, start, log.clock_ms)
+        call = Call(**msgspec.structs.asdict(message), progress=lambda _note: None, stopping=attempt.stopping)
+        exit_info = self._call(index, attempt, call)
+        self._write(self._events.build_lookup_answer(lookup, read_exit(lookup, exit_info), record.headers))
+        return True
 
     def _process_grant(self, grant: Grant, record: Record) -> bool:
         """Judge a grant and act on the result; return False if it must wait or has no handler."""
@@ -123,7 +149,7 @@ class Worker:
             self._run(handler_index, _Attempt(grant, record, judgement, now_ms), judgement)
         return True
 
-    def _run(self, handler_index: int, attempt: _Attempt, start: Start) -> None:
+    def _run(self, handler_index: int, attempt: _Attempt[Grant], start: Start) -> None:
         grant, headers = attempt.grant, attempt.record.headers
         call = Call(
             job_id=grant.job_id,
@@ -135,6 +161,7 @@ class Worker:
             on_behalf_of=grant.on_behalf_of,
             user_source=grant.user_source,
             tool_hash=grant.tool_hash,
+            facts=start.facts,
             progress=lambda note: self._send_progress(attempt, str(note)),
             stopping=attempt.stopping,
             credentials=self._handlers.get_credentials(start),
@@ -142,18 +169,9 @@ class Worker:
         )
         self._running.append(attempt)
         try:
-            with network.restrict_hosts(start.limits.network, attempt.on_host_refused):
-                result = run_call(self._capture_errors(self._functions[handler_index], attempt), call)
+            exit_info = self._call(handler_index, attempt, call)
         finally:
             self._running.remove(attempt)
-        if attempt.raised is not None:
-            self.raised[grant.job_id] = attempt.raised
-            if not isinstance(attempt.raised, Exception | SystemExit):
-                raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, must reach the test, not fail the job
-        assert isinstance(result, Returned | Raised)
-        exit_info = ExitInfo(
-            result=result, ended=Ended(reason="itself"), overran=attempt.check_overrun(self._tenant.log.clock_ms)
-        )
         completion = build_finished(grant, exit_info, start.limits, asked=False)
         breaches = [*attempt.breaches, *completion.breaches]
         for index, breach in enumerate(breaches):
@@ -161,7 +179,19 @@ class Worker:
         violated = dict.fromkeys(breach.constraint for breach in breaches)
         self._write(*self._events.build_output(completion, headers, violated))
 
-    def _capture_errors(self, handler: Handler, attempt: _Attempt) -> Handler:
+    def _call(self, index: int, attempt: _Attempt[Any], call: Call) -> ExitInfo:
+        """Run a function under an attempt's limits."""
+        with network.restrict_hosts(attempt.limits.network, attempt.on_host_refused):
+            result = run_call(self._capture_errors(self._handlers.get_function(index), attempt), call)
+        if attempt.raised is not None:
+            self.raised[call.job_id] = attempt.raised
+            if not isinstance(attempt.raised, Exception | SystemExit):
+                raise attempt.raised  # Ctrl-C, or pytest.fail in a handler, must reach the test, not fail the job
+        assert isinstance(result, Returned | Raised)
+        overran = attempt.check_overrun(self._tenant.log.clock_ms)
+        return ExitInfo(result=result, ended=Ended(reason="itself"), overran=overran)
+
+    def _capture_errors(self, handler: Handler, attempt: _Attempt[Any]) -> Handler:
         """Wrap a handler so that what it raises is kept with its traceback."""
 
         def run(call: Call) -> Any:
@@ -185,7 +215,7 @@ class Worker:
                 attempt.check_overrun(self._tenant.log.clock_ms)
                 self._send_progress(attempt, None)
 
-    def _send_progress(self, attempt: _Attempt, note: str | None) -> None:
+    def _send_progress(self, attempt: _Attempt[Grant], note: str | None) -> None:
         attempt.heartbeats += 1
         self._write(self._events.build_progressed(attempt.grant, attempt.heartbeats, note, attempt.record.headers))
         self._tenant.run()

@@ -23,10 +23,11 @@ from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, TopicPartition
+from msgspec.structs import replace
 
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import SluicegateError, Unavailable, Undecodable
-from sluicegate.schemas.events import Grant, GrantWithdrawn
+from sluicegate.schemas.events import Grant, GrantWithdrawn, Lookup
 from sluicegate.schemas.ids import WITHDRAWAL_LAG_SEC_MAX
 from sluicegate.streams.contract.engine import OUTAGE_SEC_MAX, SESSION_TIMEOUT_MS, OutputRecord
 from sluicegate.streams.contract.partitioner import choose_partition
@@ -44,6 +45,7 @@ from sluicegate.streams.kafka.messages import poll_batch, to_record
 from sluicegate.streams.kafka.transact import ProducerFenced
 from sluicegate.streams.keys.logins import build_kafka_config
 from sluicegate.worker.large_grants import LargeGrants
+from sluicegate.worker.lookups import Question
 from sluicegate.worker.partition_state import WAITING_MAX, PartitionState, WaitingGrant
 from sluicegate.worker.positions import build_position_record, encode_metadata, load_partition_states
 from sluicegate.worker.withdrawals import WithdrawalScanner
@@ -62,6 +64,8 @@ After that it pauses the consumer. It does not pause at once, because a pause di
 """
 SCANNER_IDLE_SEC_MAX: Final = 30.0
 """How long after its last backlog a worker keeps the scanner, whose start delays jobs by a moment."""
+PASSED_SEC_MAX: Final = 5.0
+"""How long the position may stay behind lookups that were read. A pool that only answers lookups takes no grants."""
 _LOGGER: Final = logging.getLogger("sluicegate.worker")
 _TRANSIENT_CODES: Final = {KafkaError._PARTITION_EOF, KafkaError._TRANSPORT, KafkaError._ALL_BROKERS_DOWN}
 _FENCED_TEXT: Final = KafkaError(KafkaError.FENCED_INSTANCE_ID).str()
@@ -118,6 +122,9 @@ class GrantConsumer:
         self._scanner: WithdrawalScanner | None = None
         self._was_reassigned = False
         self._had_backlog_at = 0.0
+        self._questions: list[Question] = []
+        self._passed: dict[int, tuple[float, WaitingGrant]] = {}
+        """For each partition, when and where the first lookup since its last commit was read."""
         self._consumer.subscribe(
             [self._topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )
@@ -165,7 +172,7 @@ class GrantConsumer:
         self._was_reassigned = True
         for waiting in self.waiting:  # a rebalance takes all partitions
             self._large_grants.forget(waiting)
-        self._partition_states, self._waiting = {}, None
+        self._partition_states, self._waiting, self._passed = {}, None, {}
 
     @property
     def waiting(self) -> list[WaitingGrant]:
@@ -182,6 +189,16 @@ class GrantConsumer:
     def restore(self, waiting: WaitingGrant) -> WaitingGrant:
         """Return a waiting grant with its payload. Raises Unavailable."""
         return self._large_grants.restore(waiting, self.waiting)
+
+    def take_questions(self) -> list[Question]:
+        """Remove and return the lookups that were read. They count as taken, without a commit of their own."""
+        questions, self._questions = self._questions, []
+        return questions
+
+    def list_passed(self) -> list[WaitingGrant]:
+        """Return a lookup of each partition whose position is due. Commit these like grants that were taken."""
+        now = time.monotonic()
+        return [waiting for read_at, waiting in self._passed.values() if now - read_at > PASSED_SEC_MAX]
 
     def list_withdrawn(self) -> set[str]:
         """Return the ids of the grants that were withdrawn and may still be waiting."""
@@ -274,6 +291,12 @@ class GrantConsumer:
         except Undecodable as error:
             _LOGGER.warning("skipped record %d of %s, which is not a grant: %s", record.offset, self._topic, error)
             event = None
+        if isinstance(event, Lookup):
+            if state.add(passed := WaitingGrant(replace(record, value=b""), None)):
+                del state.waiting[record.offset]
+                self._questions.append(Question(record, event))
+                self._passed.setdefault(record.partition, (time.monotonic(), passed))
+            return
         is_misplaced = choose_partition(record.key, self._count_partitions()) != record.partition
         withdraws = event.grant_id if isinstance(event, GrantWithdrawn) else None
         if state.add(WaitingGrant(record, event if isinstance(event, Grant) else None, is_misplaced, withdraws)):
@@ -299,6 +322,7 @@ class GrantConsumer:
             self._large_grants.forget(waiting)
         for partition, offsets in _group_offsets(taken).items():
             self._partition_states[partition].mark_taken(offsets)
+            self._passed.pop(partition, None)
         self._waiting = None
 
     def close(self) -> None:

@@ -17,12 +17,15 @@ import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple
+from typing import Literal, NamedTuple, TypeVar
+
+import msgspec
 
 from sluicegate.grants.decision import Refuse, Start, WorkerControl
 from sluicegate.schemas.end_users import EndUser, get_user
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import Grant
+from sluicegate.schemas.events import Grant, Lookup
+from sluicegate.worker.handler.answers import AnswerFunction
 from sluicegate.worker.handler.call import CallMessage, Handler
 from sluicegate.worker.handler.capabilities import (
     Capability,
@@ -38,16 +41,19 @@ from sluicegate.worker.kept_processes import KeptProcesses, ProcessKey, StartedJ
 
 Credentials = Mapping[str, Mapping[str, str]]
 """Credentials by the constraints that select them, such as `read_only`; the default set has an empty name."""
+FunctionKind = Literal["handler", "lookup", "scanner"]
+H = TypeVar("H", bound=Handler)
 
 
 class RegisteredHandler(NamedTuple):
-    """One registered handler."""
+    """One registered function. For a scanner, ``pattern`` matches its name instead of a job topic."""
 
     pattern: re.Pattern[str]
     handler: Handler
     capability: Capability
     keep_state_sec: float | None = None
     has_large_outputs: bool = False
+    kind: FunctionKind = "handler"
 
 
 def _compile_glob(glob: str) -> re.Pattern[str]:
@@ -108,20 +114,39 @@ class Handlers:
             RegisteredHandler(_compile_glob(glob), handler, capability, keep_state_sec, large_outputs)
         )
 
+    def build_decorator(self, kind: FunctionKind, glob: str) -> Callable[[H], H]:
+        """Return a decorator that registers a lookup for some topics, or a scanner under a name. Raises BadInput."""
+        pattern = _compile_glob(glob)
+
+        def register(function: H) -> H:
+            entry = RegisteredHandler(pattern, AnswerFunction(function), build_capability(glob), kind=kind)
+            self._registered.append(entry)
+            return function
+
+        return register
+
+    def get_function(self, index: int) -> Handler:
+        """Return the function with this index."""
+        return self._registered[index].handler
+
     @property
     def capabilities(self) -> list[Capability]:
         """The constraints that each handler supports, in the order of registration."""
-        return [entry.capability for entry in self._registered]
+        return [entry.capability for entry in self._registered if entry.kind == "handler"]
 
     @property
     def credential_set_names(self) -> frozenset[str]:
         """The names of the credential sets."""
         return self._credential_set_names
 
-    def find(self, topic: str) -> int | None:
-        """Return the index of the first handler whose pattern matches, or None."""
-        matches = (index for index, entry in enumerate(self._registered) if entry.pattern.fullmatch(topic))
-        return next(matches, None)
+    def find(self, topic: str, kind: FunctionKind = "handler") -> int | None:
+        """Return the index of the first function of this kind whose pattern matches, or None."""
+        of_kind = ((index, entry) for index, entry in enumerate(self._registered) if entry.kind == kind)
+        return next((index for index, entry in of_kind if entry.pattern.fullmatch(topic)), None)
+
+    def find_function(self, lookup: Lookup) -> int | None:
+        """Return the index of the lookup or the scanner that answers a question, or None."""
+        return self.find(lookup.scanner, "scanner") if lookup.scanner else self.find(lookup.topic, "lookup")
 
     def get_conversation(self, grant: Grant | None) -> tuple[int, str, EndUser, str] | None:
         """Return what the jobs that must run one after another have in common, or None if this job need not."""
@@ -137,10 +162,9 @@ class Handlers:
 
     def apply_constraints(self, index: int, start: Start, amount_usd: float | None = None) -> Start | Refuse:
         """Add the limits to enforce to ``start``, or return why the job must not start."""
-        terms = plan_enforcement(
-            start.constraints, start.payload, self._registered[index].capability, self._credential_set_names, amount_usd
-        )
-        return terms if isinstance(terms, Refuse) else Start(start.payload, start.constraints, terms)
+        capability, set_names = self._registered[index].capability, self._credential_set_names
+        terms = plan_enforcement(start.constraints, start.payload, capability, set_names, amount_usd, start.facts)
+        return terms if isinstance(terms, Refuse) else msgspec.structs.replace(start, limits=terms)
 
     def start(self) -> None:
         """Start the zygote, without waiting until it has loaded the handlers. Raises BadInput."""

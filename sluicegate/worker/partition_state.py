@@ -128,7 +128,7 @@ class PartitionState:
         """Mark these as taken, after their transaction has committed."""
         self._seq += 1
         for offset in taken:
-            del self.waiting[offset]
+            self.waiting.pop(offset, None)  # a lookup never waits here
 
 
 def _read_issue_time_ms(record: Record) -> int:

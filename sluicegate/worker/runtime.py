@@ -67,6 +67,7 @@ from sluicegate.worker.handler.capabilities import build_manifest
 from sluicegate.worker.handler.sandbox import Isolation
 from sluicegate.worker.handlers import Credentials, Handlers, name_conversation
 from sluicegate.worker.health import FreezeDetector, WorkerHealth
+from sluicegate.worker.lookups import LookupRunner
 from sluicegate.worker.outbox import Outbox, ResultQueue
 from sluicegate.worker.part_writer import PartWriter
 from sluicegate.worker.partition_state import WaitingGrant
@@ -176,6 +177,9 @@ class Worker:
         )
         self._events = WorkerEvents(self._codec, self.worker_id, self._keys, settings.tenant)
         self._parts = PartWriter(settings, self._user, self._keys, self._codec)
+        self._lookups = LookupRunner(
+            settings.tenant, pool, self._handlers, self._keys, self._events, self.jobs_max, clock_ms
+        )
         self._running: dict[str, Attempt] = {}
         self._judged_vouchers: dict[str, str] = {}
         """The vouchers of the grants that are being judged, by key id."""
@@ -238,6 +242,47 @@ class Worker:
             return handler
 
         return register
+
+    def lookup(self, glob: str) -> Callable[[H], H]:
+        """Register the function that looks up the facts of a job before the gate judges it.
+
+        The function runs like a handler, but before anybody has approved the job, and perhaps more than once. It must
+        only read. If it raises an error, is late or leaves out a fact, a person is asked.
+
+        Args:
+            glob: The pattern of topics; `*` matches any characters. The first lookup that matches answers.
+
+        Returns:
+            A decorator for a function, plain or `async`, that takes a `Call`. It returns a dictionary with the facts
+            that the action declares under `lookup`, and optionally `details` and `recipient`.
+
+        Example:
+            ```python
+            @worker.lookup("job.shop.refund")
+            def refund_facts(call):
+                return {"exceeds_order": call.payload["amount"] > 20}
+            ```
+        """
+        return self._handlers.build_decorator("lookup", glob)
+
+    def scanner(self, name: str) -> Callable[[H], H]:
+        """Register a function that adds findings to the review of a text. If it fails or is late, the text is held.
+
+        Args:
+            name: The name by which actions list it under `scanners`.
+
+        Returns:
+            A decorator for a function, plain or `async`, that takes a `Call` and scans `Call.texts`. It returns a list
+            of dictionaries, each with a `class`, and optionally the `field`, `start` and `end` of the finding.
+
+        Example:
+            ```python
+            @worker.scanner("rivals")
+            def find_rivals(call):
+                return [{"class": "rival", "field": field} for field, text in call.texts.items() if "Globex" in text]
+            ```
+        """
+        return self._handlers.build_decorator("scanner", name)
 
     @property
     def isolation(self) -> Isolation:
@@ -413,8 +458,8 @@ class Worker:
             busy_sec = self._settings.commit_interval_ms / 1000 if grants.waiting else BUSY_POLL_SEC
             self._finished.wait(len(self._running), busy_sec)
             poll_sec = 0.0
-        elif grants.waiting or self._outbox:
-            poll_sec = POLL_SEC
+        elif grants.waiting or self._outbox or self._lookups.waiting:
+            poll_sec = BUSY_POLL_SEC if self._lookups.waiting and self._lookups.is_busy else POLL_SEC
         else:
             poll_sec = IDLE_POLL_SEC
         grants.poll(poll_sec)
@@ -423,6 +468,7 @@ class Worker:
         if grants.assigned:
             self._ready.set()
         self._lease_sec = get_latest_control(source).lease_sec
+        self._start_lookups(grants, source)
         aborted: NothingWritten | None = None
         self._collect_results()
         self._handlers.end_idle_processes(time.monotonic())
@@ -440,6 +486,12 @@ class Worker:
         else:
             self._handle_abort(aborted)
 
+    def _start_lookups(self, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
+        if questions := grants.take_questions():
+            self._lookups.add(questions, self._gates, get_latest_control(source))
+        if self._lookups.waiting and self._outbox.publisher is not None:
+            self._lookups.start_due(source.current(), self._outbox.publisher.publish_all)
+
     def _handle_abort(self, error: NothingWritten) -> None:
         """Log an aborted transaction, usually due to a rebalance. Nothing was written; the worker retries.
 
@@ -453,9 +505,9 @@ class Worker:
 
     def _take_grants(self, transactor: Transactor, grants: GrantConsumer, source: ControlSource[WorkerControl]) -> None:
         """Judge the waiting grants, commit the resulting events with the positions, and only then start handlers."""
-        if not grants.waiting:
+        taken = grants.list_passed()
+        if not grants.waiting and not taken:
             return
-        taken: list[WaitingGrant] = []
         starts: list[tuple[int, WaitingGrant, Start]] = []  # each with the index of its `Started` record in `outputs`
         outputs: list[OutputRecord] = []
         for waiting, judgement in self._judge_backlog(grants, source):
@@ -587,7 +639,7 @@ class Worker:
         for attempt in self._running.copy().values():
             if key_id in self._events.list_key_ids(attempt.grant):
                 return get_voucher(attempt.headers)
-        return ""
+        return self._lookups.find_voucher(key_id)
 
     def _launch(self, waiting: WaitingGrant, start: Start, started_ms: int, control: WorkerControl) -> None:
         """Start the handler, unless its start-by time passed or an operator stopped the job during the commit."""
@@ -623,6 +675,7 @@ class Worker:
             on_behalf_of=grant.on_behalf_of,
             user_source=grant.user_source,
             tool_hash=grant.tool_hash,
+            facts=start.facts,
             credentials=self._handlers.get_credentials(start),
             output_bytes_max=self._choose_output_bytes_max(handler_index, grant),
         )
@@ -698,7 +751,7 @@ class Worker:
     def _drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         """Wait up to `STOP_SEC_MAX` for the running jobs and write their results, without taking new grants."""
         deadline = Deadline(STOP_SEC_MAX)
-        while self._running or self._outbox:
+        while self._running or self._outbox or self._lookups.is_busy:
             with suppress(SluicegateError):  # if the control reader has failed, still report the results
                 self._ask_to_stop(get_latest_control(source))
             self._collect_results()
@@ -711,7 +764,7 @@ class Worker:
                     "worker %s stops; %d jobs still run and count as lost", self.worker_id, len(self._running)
                 )
                 return
-            threading.Event().wait(POLL_SEC if self._running else 0.0)
+            threading.Event().wait(POLL_SEC if self._running or self._lookups.is_busy else 0.0)
 
     def _try_drain(self, transactor: Transactor, source: ControlSource[WorkerControl]) -> None:
         try:

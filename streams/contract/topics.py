@@ -44,6 +44,7 @@ Role = Literal[
 # The topics that other modules name, without the prefix of a tenant.
 INTENTS: Final = "job.intents"
 DECISIONS: Final = "job.decisions"
+FACTS: Final = "job.facts"
 STARTS: Final = "job.starts"
 OUTPUTS: Final = "job.outputs"
 RESULTS: Final = "job.results"
@@ -176,9 +177,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         INTENTS,
         "agent",
-        "agent api workflows",
+        "agent api workflows worker",  # a worker writes only `LookupAnswer`
         "gate keys",
-        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest ConversationEnded",
+        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest ConversationEnded LookupAnswer",
     ),
     _define_topic(
         DECISIONS,
@@ -187,14 +188,15 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent api outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded "
-        "DeliveryRecorded UserRequestRecorded",
+        "DeliveryRecorded UserRequestRecorded LookupAwaited",
     ),
+    _define_topic(FACTS, "agent", "gate", "web", "PrivateFacts"),
     _define_topic(
         "job.grants",
         "job (agent for the pool `agent-itself`, and conversation for MCP tools)",
         "gate",
         "worker api",
-        "Grant GrantWithdrawn",
+        "Grant GrantWithdrawn Lookup",
         retention_ms=7 * DAY_MS,
         one_per="pool",
     ),

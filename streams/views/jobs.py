@@ -37,6 +37,7 @@ from sluicegate.schemas.events import (
     Held,
     JobOutcome,
     JobState,
+    LookupAwaited,
     Quarantined,
     Reopened,
     Repeated,
@@ -175,7 +176,7 @@ def get_runner_at_grant(event: Event, appended_ms: int) -> str | None:
 def _get_gate_state(event: SubmissionEvent) -> JobState | None:
     """The state after an event of the gate; None if the event does not change it."""
     match event:
-        case Held() | Compared():
+        case Held() | Compared() | LookupAwaited():
             return "paused"
         case Decision() if event.decision != "DENY":
             return "queued" if event.asks == "nobody" else "waiting"

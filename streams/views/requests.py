@@ -251,7 +251,10 @@ class RequestState(msgspec.Struct, omit_defaults=True):
     def envelopes(self) -> list[Sealed]:
         """Its encrypted texts, with the agent's answers."""
         asked = self.request
-        parts = () if asked is None else (asked.payload, asked.context, asked.raw, asked.output, asked.effects)
+        parts: tuple[Sealed | None, ...] = (
+            () if asked is None else (asked.payload, asked.context, asked.raw, asked.output)
+        )
+        parts += () if asked is None else (asked.effects, asked.looked_up)
         return [part for part in (*parts, *self.answers.values()) if part is not None]
 
     def held_by(self, at_ms: int) -> list[str]:

@@ -46,6 +46,8 @@ _OMITTED_EVENTS: Final = (
     "LoginChecked",
     "TimerFired",
     "Compared",
+    "LookupAwaited",
+    "PrivateFacts",
     "ComparisonAnswered",
     "Relay",
     "Relayed",

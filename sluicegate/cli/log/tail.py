@@ -35,6 +35,7 @@ HIDDEN_EVENTS = (
     *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
     *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
+    *("LookupAwaited", "Lookup", "PrivateFacts"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded", "Relay", "Relayed"),
     *("RequestTitle", "RequestTitled", "KeyIssued"),
     *("ProbeDrawn", "ProbePlanted", "ScoresRecorded", "ModelVerdict"),

@@ -27,7 +27,6 @@ from sluicegate.schemas.events import (
     Asked,
     Cause,
     Closed,
-    Compared,
     ConfirmationRecorded,
     Decision,
     DecisionKind,
@@ -38,6 +37,7 @@ from sluicegate.schemas.events import (
     JobOutcome,
     NotWithdrawn,
     Questioned,
+    ReadingEvent,
     RedactionDetail,
     Refused,
     Repeated,
@@ -116,6 +116,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         review: What the review of the output decided.
         redactions: What that review removed.
         basis: Why the job could run, such as `policy`, `permit`, `reviewers` or `timeout`; empty without a grant.
+        message: The `message` of the rules that have denied the job, which the model may pass on; empty without one.
         done: Always true; it distinguishes this from a `Handle`.
 
     Example:
@@ -135,6 +136,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     review: SafetyDecision | None = None
     redactions: tuple[RedactionDetail, ...] = ()
     basis: tuple[str, ...] = ()
+    message: str = ""
     done: Literal[True] = True
 
     @property
@@ -250,7 +252,7 @@ class Submission:
         self.job_hash = ""
         """The hash of the submitted content, even if a reviewer has edited it; empty until an event names it."""
         self.decision: Decision | None = None
-        self.title_event: Decision | Held | Compared | None = None
+        self.title_event: ReadingEvent | None = None
         self.closed: Closed | None = None
         self.result: Result | None = None
         self.confirmation: ConfirmationRecorded | None = None
@@ -330,7 +332,7 @@ class JobFold:
             self._refuse_withdrawal(event.cause, NOT_WITHDRAWN, event.reason)
         else:
             self._submissions.setdefault(event.submission_seq, Submission()).apply(event)
-            if isinstance(event, (Decision, Held, Compared, Repeated, Closed)) and self._is_own(event.cause):
+            if isinstance(event, (ReadingEvent, Repeated, Closed)) and self._is_own(event.cause):
                 self._own_seq = event.submission_seq
                 if isinstance(event, Repeated):
                     self._repeated = event
@@ -438,7 +440,9 @@ class JobFold:
                 job_id=job_id, outcome=closed.outcome, reason=closed.reason, by=closed.by, basis=submission.view.basis
             )
         judged = self.judged  # only a denial by policy ends a job without `Closed`
-        return Outcome(job_id=job_id, outcome="denied", reason=None if judged is None else judged.reason, by="policy")
+        message = "" if submission.decision is None else submission.decision.message
+        reason = None if judged is None else judged.reason
+        return Outcome(job_id=job_id, outcome="denied", reason=reason, by="policy", message=message)
 
     def _with_result(self, result: Result, closed: Closed | None) -> Outcome:
         value, erased = self._decrypt_output(result)

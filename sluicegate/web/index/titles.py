@@ -17,7 +17,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import Unavailable
-from sluicegate.schemas.events import READING_EVENTS, Compared, Decision, Held, Sealed
+from sluicegate.schemas.events import READING_EVENTS, ReadingEvent, Sealed
 from sluicegate.schemas.titles import UNCONFIRMED_SEC_MAX, Title, TitleReader
 from sluicegate.web.index.search import JobRow, RowMask
 from sluicegate.web.index.store import Index, Projection
@@ -27,7 +27,7 @@ SEARCHED_MAX: Final = 250_000
 BATCH_ROWS: Final = 1_000
 
 
-def _on_titled(db: Connection, event: Decision | Held | Compared) -> None:
+def _on_titled(db: Connection, event: ReadingEvent) -> None:
     """Store a job's new title, or its removal. The new row number tells `TitleIndex` to read it."""
     if event.reading is None:
         return

@@ -126,14 +126,14 @@ class Budget:
 
 
 class Call(msgspec.Struct, frozen=True, kw_only=True):
-    """The job that a handler runs.
+    """The job that a handler runs, or that a lookup or a scanner is asked about.
 
     Attributes:
         job_id: The job's id; use it as the idempotency key in other systems.
         topic: The kind of action, such as `job.deploy.web`.
         payload: The JSON that the agent submitted, perhaps edited by a reviewer.
         constraints: The limits of the grant, by name.
-        attempt: Which start of the job this is, from 1.
+        attempt: Which start of the job this is, from 1; 0 for a lookup or a scanner.
         agent_id: The agent that asked for it.
         on_behalf_of: The user for whom the agent acts.
         user_source: Who has named that user: the `agent` itself, a `token` or a `front_end`.
@@ -144,6 +144,10 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
         progress: Call it with a note at any time, to show people how far the job is.
         stopping: Whether the handler should stop. A handler that runs long should check it regularly.
         credentials: The credentials that the worker chose for the grant's constraints.
+        facts: The looked-up facts on which the job was granted, by name. A fact is None if its lookup has failed.
+        texts: For a scanner: the texts to scan, by their path.
+        earlier_jobs: For a scanner: the latest jobs of the same conversation, oldest first. Each is a dictionary with
+            `job_id`, `topic`, `amount_usd` and `state`, which is `granted` or an outcome such as `succeeded`.
         spender: Keeps the budgets; use `budget`.
 
     Example:
@@ -170,6 +174,9 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     progress: Callable[[str], None]
     stopping: Stopping = msgspec.field(default_factory=Stopping)
     credentials: dict[str, str] = {}
+    facts: dict[str, Any] = {}
+    texts: dict[str, str] = {}
+    earlier_jobs: list[dict[str, Any]] = []
     spender: Spender | None = None
 
     @property
@@ -341,6 +348,9 @@ class CallMessage(msgspec.Struct, frozen=True, kw_only=True):
     keeps_process: bool = False
     has_lost_state: bool = False
     output_bytes_max: int = OUTPUT_BYTES_MAX
+    facts: dict[str, Any] = {}
+    texts: dict[str, str] = {}
+    earlier_jobs: list[dict[str, Any]] = []
 
 
 def serve_call(handler: Handler, to_worker_fd: int, from_worker_fd: int, stop_fd: int) -> None:

@@ -113,18 +113,26 @@ def plan_enforcement(
     handler: Capability,
     set_names: Collection[str] = (),
     amount_usd: float | None = None,
+    facts: Mapping[str, Any] | None = None,
 ) -> EnforcedLimits | Refuse:
     """Return what to enforce for this job, or why the grant is refused. ``set_names`` names the credential sets.
 
     ``amount_usd`` is the grant's converted amount. A limit in dollars cannot be compared with cents or yen in the
-    payload.
+    payload. If the looked-up ``facts`` have the amount, the worker checks it, unless the handler can keep to the limit.
     """
     enabled_flags = {name for name, value in constraints.items() if value is True} - BY_WORKER
     credential_set = _choose_credential_set(enabled_flags, handler, set_names)
     if isinstance(credential_set, Refuse):
         return credential_set
     for name in sorted(constraints):
-        if name == "max_amount_usd" and name in handler.limits and amount_usd is not None:
+        if (
+            name == "max_amount_usd"
+            and facts
+            and "amount_usd" in facts
+            and name not in handler.spends | handler.enforces
+        ):
+            refusal = _check_looked_up_amount(facts["amount_usd"], constraints[name])
+        elif name == "max_amount_usd" and name in handler.limits and amount_usd is not None:
             refusal = _check_converted_amount(amount_usd, constraints[name])
         else:
             refusal = _check_constraint(name, constraints[name], payload, handler)
@@ -201,6 +209,14 @@ def _check_builtin_constraint(name: str, value: Any, handler: Capability) -> Ref
         return _refuse_unenforceable(
             name, handler, f"{_format_value(value)} is not a {expected} of 0 or more; correct the policy"
         )
+    return None
+
+
+def _check_looked_up_amount(amount_usd: float | None, value: Any) -> Refuse | None:
+    """The agent reads the refusal, so it must not have the amount."""
+    amount, limit = _parse_amount(amount_usd), _parse_amount(value)
+    if amount is None or limit is None or amount > limit:
+        return Refuse(EXCEEDED, "the looked-up amount is unknown, or more than `max_amount_usd` allows")
     return None
 
 

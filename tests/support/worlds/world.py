@@ -242,6 +242,7 @@ class World(Tenant):
             "approval.logins",
             "agent.audits",
             "agent.permits",
+            "job.facts",
             "approval.notices",
             "key.events",
             "key.issues",
