@@ -23,6 +23,7 @@ import re2
 from sluicegate.policies.documents.output import (
     AUDIENCES,
     BYTES_MAX,
+    DATA_CLASSES,
     FOREIGN_TENANT,
     NOT_FOR_CUSTOMERS,
     NOT_FOR_READER,
@@ -46,6 +47,8 @@ from sluicegate.schemas.payload import DEPTH_MAX
 
 PHRASES_CHARS_MAX: Final = 900
 """The longest pattern that combines several phrases; further phrases go into a new pattern."""
+HELD_BETWEEN_STEPS: Final = ("credential", FOREIGN_TENANT)
+"""The classes of findings that one step of a workflow does not pass to the next without a person's decision."""
 
 
 class Limits(msgspec.Struct, frozen=True):
@@ -81,10 +84,11 @@ class CompiledRule(msgspec.Struct, frozen=True):
     actions: Mapping[str, OutputActionKind]
     quarantine: str | None
     quarantine_types: tuple[Glob, ...] = ()
+    default_action: OutputActionKind = "redact"
 
     def get_action(self, klass: str) -> OutputActionKind:
-        """Return the action for findings of a class. Unknown classes are redacted."""
-        return self.actions.get(klass, "redact")
+        """Return the action for findings of a class, or ``default_action`` if the rule does not name the class."""
+        return self.actions.get(klass, self.default_action)
 
 
 class OutputPolicy:
@@ -118,6 +122,24 @@ class OutputPolicy:
                 return self._compile(name, body, audience)
         default = _NO_RULE_MATCHES if self._default is None else self._default
         return self._compile("default", default, audience)
+
+    def find_step_rule(self, topic: str) -> CompiledRule:
+        """Return the rule for an output that only the later steps of a workflow read.
+
+        A step acts on the values that it gets, so this rule changes nothing: it passes the output or holds it. It holds
+        what the rule for the audience `internal` holds, and the `HELD_BETWEEN_STEPS` unless that rule allows them.
+        """
+        rule = self.find_rule(topic, "internal")
+        held = {klass for klass, action in rule.actions.items() if action == "quarantine"}
+        held |= {klass for klass in HELD_BETWEEN_STEPS if rule.get_action(klass) != "allow"}
+        actions: dict[str, OutputActionKind] = {
+            klass: "quarantine" if klass in held else "allow" for klass in (*DATA_CLASSES, *rule.actions)
+        }
+        # A policy that has rules only for customers has not forgotten this topic, so a missing rule holds nothing.
+        reason = None if rule.quarantine == _NO_RULE_MATCHES.quarantine else rule.quarantine
+        return msgspec.structs.replace(
+            rule, names={}, paths=(), actions=actions, quarantine=reason, default_action="allow"
+        )
 
     def get_reason(self, klass: str) -> str:
         """Return the reason that is reported when findings of a class are removed."""

@@ -129,10 +129,23 @@ def review(
     content will be shown to people or stored.
     Never raises because of ``content``: a failed review gives a quarantine.
     """
-    rule = policy.find_rule(topic, audience)
+    keeps_call_tokens = audience == "agent" and not is_quotation
+    return _review_by_rule(content, policy.find_rule(topic, audience), tenant, policy, keeps_call_tokens)
+
+
+def review_step_output(content: bytes, *, topic: str, tenant: str | None, policy: OutputPolicy) -> Review:
+    """Review an output that only the later steps of a workflow read. It is allowed or held, but never redacted.
+
+    The arguments are those of `review`. Like a model, a step keeps the tokens that its next call needs.
+    """
+    return _review_by_rule(content, policy.find_step_rule(topic), tenant, policy, keeps_call_tokens=True)
+
+
+def _review_by_rule(
+    content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy, keeps_call_tokens: bool
+) -> Review:
     if tenant == DEFAULT_TENANT:
         tenant = None
-    keeps_call_tokens = audience == "agent" and not is_quotation
     try:
         return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens).review()
     except _Unreviewable as unreviewable:

@@ -53,6 +53,8 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     is_corrected: bool = False
     """For an action: reviewers have edited or limited its job. A retry would lack their changes, so there is none."""
     has_timed_out: bool = False
+    held_attempt: int = 0
+    """For an action: the attempt whose output was held for a person. The step's time limit no longer applies to it."""
     is_unclear: bool = False
     """For a condition: whether its expressions have not chosen a branch."""
     may_still_run: bool = False

@@ -84,6 +84,17 @@ class RunStateMachine(StepScheduler):
             self.effects.append(StartTimer(name, attempt, "timeout", step.timeout_sec))
         return True
 
+    def output_held(self, name: str, attempt: int) -> bool:
+        """Stop an action's time limit, because its worker has finished and a person must release the output.
+
+        The limit never starts again: the person's decision, or the expiry of their request, ends the attempt.
+        """
+        state = self._get_awaited_state(name, attempt)
+        if state is None:
+            return False
+        state.held_attempt = attempt
+        return True
+
     def completed(self, name: str, attempt: int) -> bool:
         """Handle the reviewed result of an action."""
         state = self._close_attempt(name, attempt)
@@ -239,6 +250,8 @@ class RunStateMachine(StepScheduler):
         state = self.run.steps.get(name)
         expected_phase = "retrying" if timer_kind == "retry" else "running"
         if state is None or state.attempt != attempt or state.phase != expected_phase:
+            return False
+        if timer_kind == "timeout" and state.held_attempt == attempt:
             return False
         step = self.definition.steps[name]
         if timer_kind == "retry":

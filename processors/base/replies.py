@@ -13,7 +13,7 @@ run id in these jobs can be trusted.
 from __future__ import annotations
 
 from sluicegate.processors.base.context import ProcessorState, StepContext
-from sluicegate.schemas.events import Closed, Decision, Event, Granted, Refused, Result
+from sluicegate.schemas.events import Closed, Decision, Event, Granted, Quarantined, Refused, Result
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 from sluicegate.streams.contract.topics import WORKFLOW_REPLIES
 
@@ -42,4 +42,4 @@ def _should_forward(event: Event) -> bool:
         return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself
     if isinstance(event, Decision):  # an allowed job is granted in the same step
         return event.run_id is not None and event.decision in ("REQUIRE_APPROVAL", "DENY")
-    return isinstance(event, (Granted, Refused, Result)) and event.run_id is not None
+    return isinstance(event, (Granted, Quarantined, Refused, Result)) and event.run_id is not None

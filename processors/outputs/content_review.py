@@ -22,7 +22,7 @@ from sluicegate.policies.output.review import UNREAD_REVIEW, Review
 from sluicegate.policies.parsing.json_paths import ROOT
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext, is_in_doubt
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext, is_in_doubt, is_step
 from sluicegate.schemas.errors import KeyErased, SealingError, Unread
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
@@ -121,10 +121,9 @@ def _review_within_budget(ctx: OutputsContext, event: Output, content: bytes, at
     if is_in_doubt(ctx, event.job_id, attempt):
         return UNREAD_REVIEW
     control, args = ctx.control, (content, attempt.topic, ctx.control.tenant)
+    read = CompiledPolicy.review_step_output if is_step(event, attempt) else CompiledPolicy.review_output
     try:
-        return control.read_within_budget(
-            lambda: control.policy.review_output(*args), lambda: control.build_task(CompiledPolicy.review_output, *args)
-        )
+        return control.read_within_budget(lambda: read(control.policy, *args), lambda: control.build_task(read, *args))
     except Unread:
         return UNREAD_REVIEW
 

@@ -36,6 +36,7 @@ from sluicegate.processors.outputs.state import (
     end_attempt,
     entry_name,
     get_attempt_ids,
+    is_step,
     refuse,
     untrack_lease,
 )
@@ -195,7 +196,8 @@ def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_
         expires_at_ms=ctx.at_ms + ctx.control.settings.request_timeout_sec * 1000,
     )
     request = _build_request(ctx, event, attempt, held, reviewed_output.raw, reviewed_output.preview)
-    request.choices = [RELEASE, DESTROY] if reviewed_output.redacted is None else [RELEASE, RELEASE_REDACTED, DESTROY]
+    can_redact = reviewed_output.redacted is not None and not is_step(event, attempt)  # a step would act on the marks
+    request.choices = [RELEASE, RELEASE_REDACTED, DESTROY] if can_redact else [RELEASE, DESTROY]
     send_request(ctx, request)
 
 

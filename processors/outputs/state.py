@@ -31,6 +31,7 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
 )
+from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.records import Ancestor, UserSource
 
 WorkerEvent = Started | Lapsed | GrantRefused | Progressed | Ended | StopAnswered | Breached | Output
@@ -154,6 +155,11 @@ def is_in_doubt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> bool:
     """Return whether an attempt may have started, or broken a constraint, without this step knowing."""
     doubts = ctx.state.doubts
     return bool(doubts) and attempt.granted_at_ms <= max(doubts.get(job_id, -1), doubts.get("", -1))
+
+
+def is_step(event: Output, attempt: Attempt) -> bool:
+    """Return whether an output is that of a workflow's step. Only the run reads it, and no agent has its key."""
+    return attempt.run_id is not None and event.agent_id.startswith(WORKFLOW)
 
 
 def untrack_lease(ctx: OutputsContext, job_id: str) -> None:

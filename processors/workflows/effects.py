@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING, Any, Final
 import msgspec
 
 from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError, Step
+from sluicegate.policies.output.redaction import REDACTED
+from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.policies.people.requests import AMOUNT, make_ask_rule
 from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
 from sluicegate.policies.workflows.graph import find_unlocked_actions
@@ -199,10 +201,13 @@ class IntentParts(msgspec.Struct, frozen=True):
 def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str, context_step: str) -> IntentParts:
     """Build a job's payload and context, sealed under its key.
 
-    Raises ExpressionError if a value is missing or erased.
+    Raises ExpressionError if a value is missing, redacted or erased.
     """
     control, tags = loaded.ctx.control, list(step.risk_tags)
-    content = _to_json(loaded.values.build_payload(loaded.run, step))
+    payload = loaded.values.build_payload(loaded.run, step)
+    if any(text == REDACTED for _, text in iter_strings(payload)):  # the starter may pass on what was hidden from it
+        raise ExpressionError(f"it has `{REDACTED}` in place of a value; start the run with the real value")
+    content = _to_json(payload)
     cap = control.settings.payload_bytes_max - SALT_BYTES
     if len(content) > cap:
         raise ExpressionError(

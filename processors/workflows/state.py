@@ -62,7 +62,7 @@ class RunStart(msgspec.Struct, kw_only=True):
 
 
 class StepResult(msgspec.Struct):
-    """The reviewed result of an action. ``output`` is None if it was not released."""
+    """The result of an action. ``output`` is None unless output review has released all of it."""
 
     job_id: str
     output: Sealed | None

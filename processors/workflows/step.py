@@ -62,6 +62,7 @@ from sluicegate.schemas.events import (
     Decision,
     Event,
     Granted,
+    Quarantined,
     Refused,
     Relayed,
     Resolution,
@@ -338,7 +339,9 @@ def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: st
 # --- replies, resolutions and timers
 
 
-def on_reply(ctx: RunContext, event: Decision | Granted | AttemptEnded | Closed | Refused | Result) -> None:
+def on_reply(
+    ctx: RunContext, event: Decision | Granted | AttemptEnded | Closed | Refused | Quarantined | Result
+) -> None:
     """Pass an event from gate or outputs about one of the run's jobs to the run."""
     loaded = load_run(ctx)
     step_attempt = None if loaded is None else loaded.find_step(event.job_id)
@@ -378,8 +381,10 @@ def _on_result(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: 
     """Keep the result for later steps, unless the run no longer waits for it."""
     ctx, entry_name = loaded.ctx, result_name(name)
     previous = ctx.get(entry_name, StepResult)
+    # An output that is too large for the log was reviewed by its worker, which may have redacted it.
+    output = event.output if event.output_safety_decision == "ALLOW" else None
     # The result is stored first, because the state machine may read it to choose the next step.
-    ctx.put(entry_name, StepResult(event.job_id, event.output))
+    ctx.put(entry_name, StepResult(event.job_id, output))
     if event.succeeded:
         is_accepted = machine.completed(name, attempt)
     else:
@@ -437,6 +442,7 @@ _REPLY_HANDLERS: Final[dict[type[Event], Callable[[RunStateMachine, LoadedRun, s
     AttemptEnded: lambda machine, _loaded, name, attempt, _event: machine.lost(name, attempt),
     Closed: _on_closed,
     Refused: _on_refused,
+    Quarantined: lambda machine, _loaded, name, attempt, _event: machine.output_held(name, attempt),
     Result: _on_result,
 }
 """The function for each kind of reply. It returns whether the run accepted the reply."""

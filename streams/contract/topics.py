@@ -264,7 +264,11 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
     _define_topic(
-        WORKFLOW_REPLIES, "run", "gate outputs", "workflows", "Decision Granted AttemptEnded Closed Refused Result"
+        WORKFLOW_REPLIES,
+        "run",
+        "gate outputs",
+        "workflows",
+        "Decision Granted AttemptEnded Closed Refused Quarantined Result",
     ),
     _define_topic(
         RUNS,
