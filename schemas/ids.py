@@ -18,6 +18,12 @@ from sluicegate.schemas.records import Fact
 ID_HEX_DIGITS = 32
 WORKFLOW: Final = "workflow/"
 """Prefix of the agent ids of workflows: `workflow/customer-refund`."""
+ENGINE_AGENT: Final = WORKFLOW + "_engine"
+"""The agent id of the keys that belong to the workflow engine itself. No workflow's name begins with an underscore."""
+WORKFLOW_POOL: Final = "workflow-engine"
+"""The pool of the jobs that start a workflow. It has no workers and no Kafka topic: the workflow engine runs them."""
+CALLED_RUN: Final = "run-call"
+"""The kind of id that a run has if a job has started it. A trigger cannot use such an id."""
 BY_USER: Final = "user"
 """Who ended a job that its user did not confirm."""
 BY_RETENTION: Final = "service/keys"
@@ -61,6 +67,11 @@ def derive_id(kind: str, *parts: str | int) -> str:
     """Return an id of ``kind`` made from its parts: ``grant-`` or ``request-`` and 32 hex digits of a SHA-256."""
     digest = hashlib.sha256(join_framed(kind.encode(), *[str(part).encode() for part in parts])).hexdigest()
     return f"{kind}-{digest[:ID_HEX_DIGITS]}"
+
+
+def to_result_id(run_id: str) -> str:
+    """Return the id under which the output of a run without a job is reviewed. A step's job id ends in a number."""
+    return f"{run_id}/result"
 
 
 def to_conversation_key(agent_id: str, correlation_id: str | None) -> str:

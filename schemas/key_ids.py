@@ -13,7 +13,8 @@ There are three forms:
   is then all zeros.
 - The key id of a workflow's step also ends in ``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the run's
   trigger. Steps hold copies of the trigger's data, so a step's key is derived from both keys. Erasing the trigger then
-  makes every step unreadable at once, and nobody has to find the steps first.
+  makes every step unreadable at once, and nobody has to find the steps first. What a run returns has such a key
+  too, of the agent `ENGINE_AGENT`, until output review releases it under the trigger's key.
 
 All keys of one tenant, agent and month (UTC) form an *erasure unit*.
 """
@@ -29,7 +30,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import SealingError
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import ENGINE_AGENT, WORKFLOW
 from sluicegate.schemas.key_tree import LEVELS
 
 KEY_ID_CHARS_MAX: Final = 1_000
@@ -131,6 +132,22 @@ def to_unreviewed_key_id(job_key_id: str) -> str:
 def to_job_key_id(key_id: str) -> str:
     """Return the id of the job's own key, given that of any of its outputs, or "" for "". Raises SealingError."""
     return key_id and msgspec.structs.replace(parse_key_id(key_id), request="").text
+
+
+def to_run_output_key_id(trigger_key_id: str, at_ms: int) -> str:
+    """Return the id of the key for the unreviewed output of a run. No agent can get this key. Raises SealingError."""
+    trigger = parse_key_id(trigger_key_id)
+    return KeyId(trigger.tenant, ENGINE_AGENT, to_month(at_ms), trigger.job, trigger=trigger).text
+
+
+def to_release_key_id(key_id: str) -> str:
+    """Return the id of the key under which an output is released: its job's, or for a run that of its trigger.
+
+    Raises SealingError.
+    """
+    parsed = parse_key_id(key_id)
+    is_run_output = parsed.agent_id == ENGINE_AGENT
+    return parsed.trigger.text if is_run_output and parsed.trigger is not None else to_job_key_id(key_id)
 
 
 @lru_cache(maxsize=4_096)

@@ -1,27 +1,37 @@
-"""The events of workflow runs: the trigger that starts a run, the commands that steer it, and its journal."""
+"""The events of workflow runs: what starts a run, the commands that steer it, its journal, and what it returns."""
 
 from typing import Annotated
 
+from sluicegate.schemas.job_events import Classes, Interrupted, MarkContexts, ReviewRule, WorkerEvent
 from sluicegate.schemas.records import (
     AgentId,
+    Ancestor,
     Attempt,
+    Choice,
     CommandId,
     Context,
     CorrelationId,
     Event,
+    GrantId,
     JobId,
+    JobTopic,
     Journal,
     OnBehalfOf,
+    OutputHash,
     Parents,
+    Payload,
     PolicyDigest,
     PolicySnapshot,
     Reason,
+    RedactionDetail,
     RequestId,
     RunAction,
     RunId,
     RunOutcome,
+    SafetyDecision,
     Sealed,
     StepEventKind,
+    Succeeded,
     Tenant,
     UserSource,
 )
@@ -42,6 +52,22 @@ class Trigger(Event, kw_only=True):
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     parents: Parents = []
+
+
+class RunGranted(Event, kw_only=True):
+    """The gate has granted a job that starts a workflow. It takes the place of that job's `Grant`, and of a trigger."""
+
+    job_id: JobId
+    agent_id: AgentId
+    grant_id: GrantId
+    attempt: Attempt
+    topic: JobTopic
+    payload: Payload
+    constraints: Annotated[str, "constraints of the grant, which bind every step of the run, as canonical JSON"] = "{}"
+    on_behalf_of: OnBehalfOf | None = None
+    user_source: UserSource = "agent"
+    correlation_id: CorrelationId | None = None
+    ancestors: Annotated[list[Ancestor], "the agents and users from which the job was handed on"] = []
 
 
 class RunCommand(Event, kw_only=True):
@@ -66,6 +92,7 @@ class RunStarted(Journal, kw_only=True):
     policy_snapshot: PolicySnapshot
     policy_digest: PolicyDigest
     steps: Annotated[list[str], "names of all steps"]
+    calling_job_id: Annotated[str | None, "the agent's job, if the agent has called the workflow as a tool"] = None
     on_behalf_of: OnBehalfOf | None = None
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
@@ -104,7 +131,44 @@ class RunEnded(Journal, kw_only=True):
     workflow: Workflow
     outcome: RunOutcome
     reason: Reason | None = None
-    output: Annotated[Sealed | None, "reviewed result of the last action, encrypted for the agent that started it"] = (
-        None
-    )
+    output: Annotated[
+        Sealed | None, "the reviewed result, encrypted for the agent that sent the trigger; a calling job has its own"
+    ] = None
+    output_safety_decision: Annotated[SafetyDecision | None, "what output review has decided about `output`"] = None
     took_ms: Annotated[int, "duration of the run, in milliseconds"] = 0
+
+
+class RunOutput(WorkerEvent, kw_only=True):
+    """What a run returns, before output review. Its `worker_id` is the id of the run."""
+
+    succeeded: Succeeded
+    output: Annotated[Sealed, "the returned JSON, encrypted with a key that no agent gets"]
+    output_hash: OutputHash
+    output_size_bytes: Annotated[int, "size of the returned JSON, in bytes"]
+    interrupted: Interrupted = False
+    reviewed_as: Annotated[str | None, "job topic of the action that has produced the result; its rule applies"] = None
+    queue: Annotated[str | None, "the queue that the rules of that action ask, if any"] = None
+    ancestors: Annotated[list[Ancestor], "only without a job: who has started the run, and the agents before"] = []
+
+
+class RunOutputReviewed(Journal, kw_only=True):
+    """Output review has released, held or withheld the output of a run that a trigger has started."""
+
+    run_id: RunId
+    topic: Annotated[str, "job topic of the action that has produced the result"]
+    is_held: Annotated[bool, "whether the output waits for a person; a second event then follows"]
+    output_safety_decision: SafetyDecision
+    rule: ReviewRule
+    redaction_details: Annotated[list[RedactionDetail], "what was removed or held, and why"] = []
+    policy_snapshot: PolicySnapshot
+    output: Annotated[Sealed | None, "the reviewed output, encrypted; null if none may leave"] = None
+    output_hash: OutputHash
+    result_hash: Annotated[str, "as `output_hash`, of the reviewed output and the salt in its envelope"] = ""
+    classes: Classes = []
+    reason: Reason | None = None
+    request_id: RequestId | None = None
+    choice: Choice | None = None
+    by: Annotated[str | None, "the reviewer who chose"] = None
+    mark_contexts: MarkContexts = []
+    observed_decision: Annotated[SafetyDecision | None, "in observe mode: what review would have decided"] = None
+    observed_details: Annotated[list[RedactionDetail], "in observe mode: what it would have removed or held"] = []

@@ -73,7 +73,7 @@ from sluicegate.policies.parsing.fields import (
     Version,
 )
 from sluicegate.policies.parsing.hours import Hours
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
 from sluicegate.schemas.paths import ALL_ENTRIES, compile_path
 
 THRESHOLDS_MAX: Final = 5
@@ -521,6 +521,8 @@ class ActionEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_runner(self) -> Self:
+        if self.pool == WORKFLOW_POOL:
+            raise InvalidValue("this is the pool of the jobs that start a workflow", "choose another name")
         if self.pool == AGENT_POOL or (self.pool and self.run_by == "agent"):
             raise InvalidValue(
                 "a job that the agent runs itself cannot have a pool of workers", "write `run_by: agent` without `pool`"

@@ -16,7 +16,7 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -29,7 +29,7 @@ from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.declared import DeclaredFact, TextFact, compile_fact
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
 from sluicegate.schemas.paths import MISSING, compile_path, read_all, read_path
 
 DEFAULT_POOL: Final = "default"
@@ -130,9 +130,15 @@ class Action(msgspec.Struct, frozen=True):
 
 
 class Actions:
-    """The actions of one bundle, by topic. ``observed_topics`` are the patterns of all layers in observe mode."""
+    """The actions of one bundle, by topic.
 
-    def __init__(self, document: ActionsDocument, observed_topics: Sequence[str] = ()) -> None:
+    ``observed_topics`` are the patterns of all layers in observe mode. ``workflow_topics`` start a workflow.
+    """
+
+    def __init__(
+        self, document: ActionsDocument, observed_topics: Sequence[str] = (), workflow_topics: Collection[str] = ()
+    ) -> None:
+        self._workflow_topics = workflow_topics
         self._observed_globs = tuple(map(Glob, observed_topics))
         self._entries = [(tuple(map(Glob, entry.topics)), entry) for entry in document.actions]
         self._exchange_rates = document.exchange_rates
@@ -146,7 +152,14 @@ class Actions:
         cached = self._cache.get(topic)
         if cached is not None:
             return cached
-        return put_in_cache(self._cache, topic, self._build_action(topic), ACTION_CACHE_SIZE)
+        action = self._build_action(topic)
+        if topic in self._workflow_topics:
+            # An entry for `job.*` must not hand a workflow to a worker or to the agent, or let it run twice. A run that
+            # fails is not the agent's error: its steps count by themselves.
+            action = msgspec.structs.replace(
+                action, pool=WORKFLOW_POOL, retry_safe=False, failures_count=False, workspace=None, tool_definition=None
+            )
+        return put_in_cache(self._cache, topic, action, ACTION_CACHE_SIZE)
 
     def _are_observed(self, *topics: str) -> bool:
         return all(any(glob.matches(topic) for glob in self._observed_globs) for topic in topics)

@@ -179,7 +179,7 @@ class CompiledPolicy:
         """What permits may lift where a rule does not say."""
         observing = [layer.document for layer in bundle.layers.values() if layer.document.mode == OBSERVE]
         self._actions = Actions(
-            bundle.actions, [topic for document in observing for topic in document.observed_topics or ()]
+            bundle.actions, [topic for one in observing for topic in one.observed_topics or ()], self.workflows.topics
         )
         self.pools: tuple[str, ...] = self._actions.pools
         self._classes = settings.classes
@@ -231,6 +231,8 @@ class CompiledPolicy:
         for level in subject.earlier_levels:
             at_level = self._judge_with_and_without_claims(msgspec.structs.replace(subject, level=level))
             judgement = join_judgements(judgement, at_level, self._rules_by_key, self.constraint_types)
+        if subject.topic in self.workflows.topics and not self.can_call_workflow(subject.agent_id, subject.topic):
+            return _add_built_in_rule(judgement, _WORKFLOW_NOT_LISTED)
         agent = self.agents.get(subject.agent_id)
         pools = None if agent is None else agent.pools
         is_suspect = subject.has_redaction_mark or subject.is_unread
@@ -245,6 +247,11 @@ class CompiledPolicy:
                 # `observed` stays None if nothing is in observe mode.
                 judgement = msgspec.structs.replace(enforced, observed=judgement.observed and full_judgement)
         return judgement
+
+    def can_call_workflow(self, agent_id: str, topic: str) -> bool:
+        """Return whether a topic starts a workflow that an agent may start. A workflow uses a `subworkflow` instead."""
+        name = self.workflows.find_by_topic(topic)
+        return name is not None and not agent_id.startswith(WORKFLOW) and self.workflows.can_start(agent_id, name)
 
     def bind_to_earlier(self, subject: Subject, agents: Iterable[EarlierAgent]) -> Subject:
         """Return a subject that is also judged at the levels of these agents, unless they are only observed."""
@@ -743,6 +750,12 @@ def _make_built_in_rule(layer: str, name: str, decision: DecisionKind, reason: s
 
 
 _OBSERVE_RULE: Final = _make_built_in_rule(MODE_LAYER, OBSERVE, "ALLOW", "policy is only observed here")
+_WORKFLOW_NOT_LISTED: Final = _make_built_in_rule(
+    ACTIONS_LAYER,
+    "workflow-agents",
+    "DENY",
+    "only the `agents` of a workflow may call it, and another workflow must run it as a `subworkflow` step",
+)
 
 
 def _match_built_in_rules(subject: Subject, action: Action, pools: list[str] | None) -> Iterator[tuple[RuleRef, bool]]:

@@ -32,8 +32,9 @@ from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.people.requests import DEFAULT_QUEUE, HIGH_TAGS, LOW_TAGS
 from sluicegate.policies.people.terms import AUDITOR, LEAD
 from sluicegate.policies.rules.facts import BUILT_IN_FACTS
+from sluicegate.policies.workflows.library import to_job_topic
 from sluicegate.schemas.constraints import CONFINED, LEAVING_TAG
-from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW, WORKFLOW_POOL
 
 Path = tuple[str | int, ...]
 NameLocations = Mapping[type[BaseModel], Mapping[str, str]]
@@ -47,7 +48,7 @@ USUAL_TAGS: Final = HIGH_TAGS | LOW_TAGS | {"write", "money", "outbound"}
 _BUILT_IN: Final[Mapping[str, Collection[str]]] = {
     "tag": USUAL_TAGS | {CONFINED, LEAVING_TAG},  # the hooks of coding agents add these two
     "category": (DEFAULT_QUEUE, "financial_actions", "security_actions"),  # the article's files route these
-    "pool": ("default", AGENT_POOL),
+    "pool": ("default", AGENT_POOL, WORKFLOW_POOL),
     "role": (AUDITOR, LEAD, "operator"),
     "class": ("default", docs.WORKFLOW_CLASS),
     "fact": BUILT_IN_FACTS,
@@ -185,7 +186,8 @@ def _collect_declared_names(names: dict[str, set[str]], models: Mapping[str, Bas
     actions = [entry for model in models.values() if isinstance(model, docs.ActionsDocument) for entry in model.actions]
     topics = {topic for entry in actions if not entry.is_only_title for topic in entry.topics}
     workflows = {f"{WORKFLOW}{model.name}" for model in models.values() if isinstance(model, WorkflowDocument)}
-    names = {"skill": set(), **names, "topic": topics, "workflow": workflows}
+    workflow_topics = {to_job_topic(agent_id.removeprefix(WORKFLOW)) for agent_id in workflows}
+    names = {"skill": set(), **names, "topic": topics | workflow_topics, "workflow": workflows}
     if any(entry.effects or entry.targets for entry in actions):
         names["tag"] |= TAGS
     if "agent" in names:

@@ -31,12 +31,23 @@ DEFINITIONS_MAX: Final = 256
 """How many compiled definitions are cached."""
 
 
+def to_job_topic(name: str) -> str:
+    """Return the job topic with which an agent calls a workflow as a tool.
+
+    >>> to_job_topic("customer-refund"), to_job_topic("Refund.v2")
+    ('job.workflow.customer-refund', 'job.workflow.refund_v2')
+    """
+    return "job.workflow." + name.lower().replace(".", "_")
+
+
 class Workflows:
     """The workflows of one snapshot, by name."""
 
     def __init__(self, documents: Mapping[str, WorkflowDocument]) -> None:
         self._documents = documents
         self._triggers = {document.trigger: name for name, document in sorted(documents.items())}
+        self.topics: Mapping[str, str] = {to_job_topic(name): name for name in sorted(documents, reverse=True)}
+        """The name of each workflow, by the job topic with which an agent calls it as a tool."""
         self._texts: dict[str, str] = {}
 
     @property
@@ -52,6 +63,10 @@ class Workflows:
     def find_by_trigger(self, trigger: str) -> str | None:
         """Return the name of the workflow that a trigger starts, or None."""
         return self._triggers.get(trigger)
+
+    def find_by_topic(self, topic: str) -> str | None:
+        """Return the name of the workflow that a job with this topic starts, or None."""
+        return self.topics.get(topic)
 
     def can_start(self, agent_id: str, name: str) -> bool:
         """Whether an agent may start a workflow."""

@@ -55,6 +55,10 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     has_timed_out: bool = False
     held_attempt: int = 0
     """For an action: the attempt whose output was held for a person. The step's time limit no longer applies to it."""
+    granted_attempt: int = 0
+    """For an action: the last attempt that has got a grant."""
+    queue: str | None = None
+    """For an action: the queue that its job's rules ask. That queue also decides about the run's held output."""
     is_unclear: bool = False
     """For a condition: whether its expressions have not chosen a branch."""
     may_still_run: bool = False
@@ -91,6 +95,8 @@ class Run(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The number of the current time limit of the run. It grows with each timeout and each retry."""
     awaits_continuation: bool = False
     """Whether people are being asked if the run may continue."""
+    awaits_review: bool = False
+    """Whether the run has completed, and its end is recorded as soon as output review has decided about its result."""
 
 
 class SubmitAction(msgspec.Struct, frozen=True):

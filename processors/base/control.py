@@ -29,12 +29,12 @@ from sluicegate.policies.snapshot.tasks import PolicyTask
 from sluicegate.policies.trust.sampling import is_drawn
 from sluicegate.schemas.errors import InvariantBroken
 from sluicegate.schemas.events import LoginAccepted
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import CALLED_RUN, ENGINE_AGENT, WORKFLOW
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS, WORKFLOW_REPLIES
 from sluicegate.streams.control.epochs import Epoch, compute_commitment
 from sluicegate.streams.control.logins import Names, open_names
 from sluicegate.streams.control.state import ControlState, Snapshot
@@ -328,6 +328,8 @@ class Control:
         """Return the signer for an output record. Only grants, resolutions, logins and workflows' intents have one."""
         if topic == INTENTS:
             return self.agent_key(key)
+        if topic == WORKFLOW_REPLIES and key.startswith(CALLED_RUN) and self._masters:  # the gate's grant of a run
+            return self.agent_key(ENGINE_AGENT)
         # The desk signs resolutions, because they let jobs run.
         return self.signer if topic in (RESOLUTIONS, LOGINS) or topic.startswith(GRANTS_PREFIX) else None
 

@@ -13,7 +13,7 @@ run id in these jobs can be trusted.
 from __future__ import annotations
 
 from sluicegate.processors.base.context import ProcessorState, StepContext
-from sluicegate.schemas.events import Closed, Decision, Event, Granted, Quarantined, Refused, Result
+from sluicegate.schemas.events import Closed, Decision, Event, Granted, Quarantined, Refused, Result, RunOutputReviewed
 from sluicegate.schemas.ids import CLOSED_BY_REVIEW, WORKFLOW
 from sluicegate.streams.contract.topics import WORKFLOW_REPLIES
 
@@ -38,6 +38,8 @@ def forward_lost_attempt(ctx: StepContext[ProcessorState], run_id: str | None) -
 
 
 def _should_forward(event: Event) -> bool:
+    if isinstance(event, RunOutputReviewed):
+        return not event.is_held
     if isinstance(event, Closed):
         return event.run_id is not None and event.by != CLOSED_BY_REVIEW  # the run gets the result itself
     if isinstance(event, Decision):  # an allowed job is granted in the same step

@@ -34,11 +34,12 @@ from sluicegate.schemas.events import (
     Granted,
     GrantWithdrawn,
     Intent,
+    RunGranted,
 )
-from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, derive_id, to_conversation_key
+from sluicegate.schemas.ids import AGENT_POOL, BY_KAFKA, CALLED_RUN, WORKFLOW_POOL, derive_id, to_conversation_key
 from sluicegate.schemas.tool_definitions import definition_hash
 from sluicegate.streams.contract.engine import OutputRecord, measure_output
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, to_kafka_name
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, WORKFLOW_REPLIES, to_kafka_name
 
 _FRAMING_BYTES_MAX: Final = 816
 """What a grant's own headers, its signature, its voucher and Kafka's batch add to its size."""
@@ -69,7 +70,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """
     action = ctx.control.policy.get_action(intent.topic)
     attempt = job.attempt.number + 1
-    by_agent = action.pool == AGENT_POOL
+    by_agent, starts_run = action.pool == AGENT_POOL, action.pool == WORKFLOW_POOL
     # The journal sequence number keeps the id unique: a job id may be reused after its entry is deleted.
     grant_id = derive_id("grant", intent.agent_id, intent.job_id, attempt, ctx.state.seq)
     terms: dict[str, Any] = {
@@ -107,7 +108,8 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         earlier_grant_id=find_earlier_grant(ctx, intent),
         amount_usd=_get_converted_amount(action, job),
     )
-    if not ctx.control.can_write(GRANTS_PREFIX + action.pool, _estimate_record_bytes(ctx, grant_event)):
+    route = _choose_route(ctx, grant_event)
+    if not starts_run and not ctx.control.can_write(route[0], _estimate_record_bytes(ctx, grant_event)):
         close_job(ctx, intent, job, "lapsed", _explain_unwritable_grant(ctx, action.pool), BY_KAFKA)
         return
     _open_attempt(ctx, job, grant_event, action)
@@ -126,9 +128,20 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         is_corrected=job.approval.is_tightened or bool(job.approval.edits),
         may_be_audited=job.sample is not None,
     )
-    route = GRANTS_PREFIX + action.pool, _choose_grant_key(ctx, grant_event)
-    job.attempt.grant_route = route if intent.terms_hash and not by_agent else None
-    ctx.send(*route, grant_event, grant_id)
+    job.attempt.grant_route = route if starts_run or (intent.terms_hash and not by_agent) else None
+    ctx.send(*route, _to_run_grant(grant_event, job) if starts_run else grant_event, grant_id)
+
+
+def _choose_route(ctx: GateContext, grant: Grant) -> tuple[str, str]:
+    """Return the Kafka topic and key of a grant. That of a workflow goes to the run that it starts."""
+    if grant.pool == WORKFLOW_POOL:
+        return WORKFLOW_REPLIES, derive_id(CALLED_RUN, grant.grant_id)
+    return GRANTS_PREFIX + grant.pool, _choose_grant_key(ctx, grant)
+
+
+def _to_run_grant(grant: Grant, job: JobEntry) -> RunGranted:
+    shared = {name: getattr(grant, name) for name in RunGranted.__struct_fields__ if name != "ancestors"}
+    return RunGranted(**shared, ancestors=[*job.chain.ancestors])
 
 
 def _open_attempt(ctx: GateContext, job: JobEntry, grant: Grant, action: Action) -> None:
@@ -160,10 +173,16 @@ def _explain_unwritable_grant(ctx: GateContext, pool: str) -> str:
 
 def withdraw_grant(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """Tell the workers, once, not to start a granted job. That is too late if one has started it already."""
-    route, job.attempt.grant_route = job.attempt.grant_route, None
-    if route is not None and job.attempt.grant_id is not None and ctx.control.can_write(route[0], 0):
-        event = GrantWithdrawn(job_id=intent.job_id, agent_id=intent.agent_id, grant_id=job.attempt.grant_id)
-        ctx.send(*route, event, derive_id("withdrawn", job.attempt.grant_id))
+    route, grant_id = job.attempt.grant_route, job.attempt.grant_id
+    if route is None or grant_id is None:
+        return
+    event = GrantWithdrawn(job_id=intent.job_id, agent_id=intent.agent_id, grant_id=grant_id)
+    if route[0] == WORKFLOW_REPLIES:  # a run that one cancellation could not stop may be stopped by the next
+        ctx.send(*route, event, derive_id("withdrawn", grant_id, ctx.state.seq))
+        return
+    job.attempt.grant_route = None
+    if ctx.control.can_write(route[0], 0):
+        ctx.send(*route, event, derive_id("withdrawn", grant_id))
 
 
 def _choose_grant_key(ctx: GateContext, grant: Grant) -> str:

@@ -26,7 +26,7 @@ from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext,
 from sluicegate.schemas.errors import KeyErased, SealingError, Unread
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_job_key_id
+from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_release_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES, SUMMARY, hash_payload
 
 RELEASE_REDACTED: Final = "release_redacted"
@@ -112,7 +112,7 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
             reason=api_review.reason,
             mark_contexts=tuple(api_review.mark_contexts),
         )
-    if policy.is_review_observed(attempt.topic, event.agent_id):
+    if policy.is_review_observed(attempt.reviewed_as or attempt.topic, attempt.reader_id or event.agent_id):
         return Review(decision="ALLOW", rule=review.rule, document=content, classes=review.classes, observed=review)
     return review
 
@@ -120,7 +120,7 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
 def _review_within_budget(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:
     if is_in_doubt(ctx, event.job_id, attempt):
         return UNREAD_REVIEW
-    control, args = ctx.control, (content, attempt.topic, ctx.control.tenant)
+    control, args = ctx.control, (content, attempt.reviewed_as or attempt.topic, ctx.control.tenant)
     read = CompiledPolicy.review_step_output if is_step(event, attempt) else CompiledPolicy.review_output
     try:
         return control.read_within_budget(lambda: read(control.policy, *args), lambda: control.build_task(read, *args))
@@ -175,7 +175,7 @@ def _seal_output(ctx: OutputsContext, event: Output, content: bytes, salt: bytes
 
 def get_release_key_id(output: Sealed) -> str:
     """Return the id of the job's own key, under which an output is released."""
-    return output.key_id if output.algorithm == NONE else to_job_key_id(output.key_id)
+    return output.key_id if output.algorithm == NONE else to_release_key_id(output.key_id)
 
 
 def is_unreviewed(output: Sealed) -> bool:
@@ -187,7 +187,7 @@ def get_quarantine_key_id(event: Output, request: str) -> str:
     """Return the id of the key for a held output. People who may read the job do not have this key."""
     if event.output.algorithm == NONE:
         return ""
-    return quarantine_key(parse_key_id(event.output.key_id), request).text
+    return quarantine_key(parse_key_id(get_release_key_id(event.output)), request).text
 
 
 def request_id(event: Output) -> str:

@@ -54,7 +54,7 @@ from sluicegate.schemas.events import (
     Sealed,
     StoredPart,
 )
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
 from sluicegate.schemas.key_ids import check_key_id
 from sluicegate.schemas.payload import NONE, hash_payload
 
@@ -104,7 +104,9 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
         refuse(ctx, event, "late", message, incident=False)
         return
     fault = None
-    if event.output.algorithm != NONE:
+    if attempt.pool == WORKFLOW_POOL:
+        pass  # the workflow engine has chosen the key
+    elif event.output.algorithm != NONE:
         fault = check_key_id(event.output.key_id, ctx.control.tenant, event.agent_id, event.job_id, is_output=True)
     elif ctx.control.settings.sealing != NONE:
         fault = "outputs must be encrypted here; use the same `sealing` setting as the gate"
@@ -206,10 +208,11 @@ def _build_request(
 ) -> ApprovalRequest:
     """Build the approval request for a held output. Its payload is the preview, and the raw output is attached."""
     policy = ctx.control.policy
-    action = policy.get_action(attempt.topic)
+    topic = attempt.reviewed_as or attempt.topic
+    action = policy.get_action(topic)
     # This step does not have the payload. Its facts are passed as unknown, so that an amount does not count as small.
     unknown_facts = dict.fromkeys(action.facts)
-    subject = RequestedAction(event.agent_id, attempt.topic, frozenset(action.risk_tags), unknown_facts)
+    subject = RequestedAction(event.agent_id, topic, frozenset(action.risk_tags), unknown_facts)
     queue, tier = policy.requests.choose_queue_and_tier(action, subject)
     return build_request(
         ctx,

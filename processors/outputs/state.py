@@ -27,16 +27,17 @@ from sluicegate.schemas.events import (
     Lapsed,
     Output,
     Progressed,
+    RunOutput,
     Sealed,
     Started,
     StopAnswered,
 )
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import WORKFLOW, WORKFLOW_POOL
 from sluicegate.schemas.records import Ancestor, UserSource
 
-WorkerEvent = Started | Lapsed | GrantRefused | Progressed | Ended | StopAnswered | Breached | Output
-WORKER_EVENTS: Final = (Started, Lapsed, GrantRefused, Progressed, Ended, StopAnswered, Breached, Output)
-SUBJECTS: Final = {"Output": "output", "GrantRefused": "grant", "Breached": "constraint"}
+WorkerEvent = Started | Lapsed | GrantRefused | Progressed | Ended | StopAnswered | Breached | Output | RunOutput
+WORKER_EVENTS: Final = (Started, Lapsed, GrantRefused, Progressed, Ended, StopAnswered, Breached, Output, RunOutput)
+SUBJECTS: Final = {"Output": "output", "RunOutput": "output", "GrantRefused": "grant", "Breached": "constraint"}
 """The subject of a refusal, by the class of the refused event. All other events have the subject `start`."""
 BREACH: Final = "breach"
 """The rule that holds the output of an attempt that broke a constraint."""
@@ -44,6 +45,8 @@ DESTROY: Final = "destroy"
 """The choice to never release a held output."""
 LEASES_MAX: Final = 32
 """How many running jobs of an agent share one timer for their leases. Each further job has its own timer."""
+RUN_LEASE_MS: Final = 30 * 86_400_000
+"""The lease of a job that starts a workflow. A run's state survives every crash, so this is only a last resort."""
 DOUBTS_MAX: Final = 16
 BREACHES_MAX: Final = 20
 """How many different broken constraints of one attempt are kept."""
@@ -98,6 +101,10 @@ class Attempt(msgspec.Struct, kw_only=True):
     breached: list[str] = []
     """The constraints that the attempt broke or tried to break. If there are any, its output is held."""
     may_be_audited: bool = False
+    reviewed_as: str | None = None
+    """For the output of a workflow run: the job topic whose rule and reviewers apply in place of those of ``topic``."""
+    reader_id: str | None = None
+    """For the output of a run without a job: the agent that has started the run."""
     overdue: bool = False
     """Whether the attempt has ended only because the agent's report is missing. A late report reopens it."""
     forget_at_ms: int = 0
@@ -159,7 +166,7 @@ def is_in_doubt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> bool:
 
 def is_step(event: Output, attempt: Attempt) -> bool:
     """Return whether an output is that of a workflow's step. Only the run reads it, and no agent has its key."""
-    return attempt.run_id is not None and event.agent_id.startswith(WORKFLOW)
+    return attempt.run_id is not None and event.agent_id.startswith(WORKFLOW) and attempt.pool != WORKFLOW_POOL
 
 
 def untrack_lease(ctx: OutputsContext, job_id: str) -> None:

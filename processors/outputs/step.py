@@ -10,7 +10,7 @@ An output is released only if it belongs to a grant and has been reviewed. A typ
 
 If the lease expires, the attempt ends as lost, and the gate decides whether the job runs again.
 
-The inputs come from three topics, so they can arrive in any order. A worker's event that arrives before its grant or
+The inputs come from several topics, so they can arrive in any order. A worker's event that arrives before its grant or
 start is *parked* until that arrives. If it does not arrive in time, the event is refused.
 """
 
@@ -22,12 +22,13 @@ from typing import Final
 import msgspec
 
 from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
-from sluicegate.processors.base.replies import forward_lost_attempt, forward_to_run
-from sluicegate.processors.outputs import untaken
+from sluicegate.processors.base.replies import forward_lost_attempt
+from sluicegate.processors.outputs import runs, untaken
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
     LEASES_MAX,
+    RUN_LEASE_MS,
     WORKER_EVENTS,
     Attempt,
     AttemptIds,
@@ -62,13 +63,22 @@ from sluicegate.schemas.events import (
     Progressed,
     Question,
     Resolution,
+    RunOutput,
     Started,
     StopAnswered,
     TimerFired,
     TimerRequest,
 )
-from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.contract.topics import DECISIONS, OUTPUTS, OUTPUTS_TIMERS, RESOLUTIONS, RESULTS, STARTS
+from sluicegate.schemas.ids import AGENT_POOL, CALLED_RUN, WORKFLOW_POOL, derive_id
+from sluicegate.streams.contract.topics import (
+    DECISIONS,
+    OUTPUTS,
+    OUTPUTS_TIMERS,
+    RESOLUTIONS,
+    RESULTS,
+    STARTS,
+    WORKFLOW_OUTPUTS,
+)
 from sluicegate.streams.control.scopes import Revocation
 from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_principal
 from sluicegate.streams.views.jobs import get_runner_at_grant
@@ -180,14 +190,19 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         may_be_audited=event.may_be_audited,
         judged_tags=event.judged_tags,
     )
-    if event.pool == AGENT_POOL:  # no worker will report a lapsed grant or send heartbeats
+    runner_id = None
+    if event.pool == WORKFLOW_POOL:  # the workflow engine takes every grant, however late it reads it
+        runner_id = derive_id(CALLED_RUN, event.grant_id)
+    elif event.pool == AGENT_POOL:
         runtime_sec = min(msgspec.json.decode(event.constraints).get("max_runtime_sec", REPORT_SEC), REPORT_SEC_MAX)
         attempt.report_within_ms = int((runtime_sec + ctx.control.settings.attempt_lease_sec) * 1000)
-        if (runner_id := get_runner_at_grant(event, ctx.record.timestamp_ms)) is not None:
-            _start_attempt(ctx, event, attempt, runner_id)
-            ctx.put(entry_name(event.job_id), attempt)
-            _unpark(ctx, event.job_id, attempt)
-            return
+        runner_id = get_runner_at_grant(event, ctx.record.timestamp_ms)
+    if runner_id is not None:
+        _start_attempt(ctx, event, attempt, runner_id)
+        ctx.put(entry_name(event.job_id), attempt)
+        _unpark(ctx, event.job_id, attempt)
+        return
+    if event.pool == AGENT_POOL:  # no worker will report a lapsed grant or send heartbeats
         attempt.lease_until_ms = event.start_by_ms
         _track_lease(ctx, event.job_id, attempt)
     else:
@@ -232,11 +247,19 @@ def on_worker(ctx: OutputsContext, event: WorkerEvent) -> None:
     on_worker_event(ctx, event, ctx.record.timestamp_ms, pool)
 
 
+def on_run_event(ctx: OutputsContext, event: RunOutput | Progressed) -> None:
+    """Handle an event of the workflow engine, which is the worker of the jobs that start a workflow."""
+    if isinstance(event, RunOutput) and event.ancestors:
+        runs.review_without_job(ctx, event)
+    else:
+        on_worker_event(ctx, event, ctx.record.timestamp_ms, WORKFLOW_POOL)
+
+
 def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str) -> None:
     """Match a worker's event with the current attempt. Park it if it is early; refuse it if it has no grant.
 
     ``pool`` is the pool of the enrolled host that signed the event. It is empty if a key from the run folder signed it;
-    such a key may report for any pool.
+    such a key may report for any pool except that of the workflow engine.
     """
     if ctx.key != event.agent_id:
         refuse(ctx, event, "misrouted", f"written under key `{ctx.key}`; use the agent's id as key")
@@ -271,7 +294,7 @@ def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, p
         refuse(ctx, event, code, f"attempt {attempt.attempt} is the current one; this one is over", incident=False)
     elif event.grant_id != attempt.grant_id:
         refuse(ctx, event, "no_grant", f"`{event.grant_id}` is not the grant of this attempt")
-    elif pool and attempt.pool != pool:
+    elif (pool or attempt.pool == WORKFLOW_POOL) and attempt.pool != pool:
         refuse(ctx, event, "wrong_signer", f"signed for pool `{pool}`, but the grant is for pool `{attempt.pool}`")
     else:
         _apply_worker_event(ctx, event, attempt, appended_ms)
@@ -346,6 +369,8 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
         _handle_not_started(ctx, event, attempt)
     elif attempt.phase == "open":
         _park(ctx, event, appended_ms)
+    elif isinstance(event, RunOutput):
+        runs.review_run_output(ctx, event, attempt)
     elif isinstance(event, Output):
         if attempt.overdue and event.worker_id == attempt.worker_id:
             _reopen(ctx, event, attempt)
@@ -358,7 +383,7 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
     elif attempt.phase in ("held", "ended") or event.worker_id != attempt.worker_id:
         ctx.note("late", type(event).__name__, event.job_id, event.agent_id)
     elif isinstance(event, Progressed):
-        attempt.lease_until_ms = ctx.at_ms + ctx.control.settings.attempt_lease_sec * 1000
+        attempt.lease_until_ms = ctx.at_ms + _get_lease_ms(ctx, attempt)
         ctx.put(entry_name(event.job_id), attempt)
         ctx.journal(
             AttemptRenewed,
@@ -371,6 +396,10 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
             _end_without_output(ctx, event, attempt, "lapsed" if event.outcome == "lapsed" else "overran", event.detail)
         else:
             ctx.note("ended", event.outcome, event.job_id, event.agent_id)
+
+
+def _get_lease_ms(ctx: OutputsContext, attempt: Attempt) -> int:
+    return RUN_LEASE_MS if attempt.pool == WORKFLOW_POOL else ctx.control.settings.attempt_lease_sec * 1000
 
 
 def _reopen(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
@@ -438,7 +467,7 @@ def _start_attempt(ctx: OutputsContext, event: WorkerEvent | Granted, attempt: A
     if _awaits_worker(attempt):
         untaken.forget(ctx, event.job_id)
     attempt.phase, attempt.worker_id = "started", worker_id
-    attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or ctx.control.settings.attempt_lease_sec * 1000)
+    attempt.lease_until_ms = ctx.at_ms + (attempt.report_within_ms or _get_lease_ms(ctx, attempt))
     _track_lease(ctx, event.job_id, attempt)
     is_assumed = not isinstance(event, (Started, Granted))
     ctx.journal(
@@ -643,7 +672,9 @@ def on_unprocessable(ctx: OutputsContext, event: Event | None, code: str, messag
 
 HANDLERS: Final[Handlers[OutputsState]] = {
     (DECISIONS, Granted): on_granted,
-    **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS},
+    **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS if kind is not RunOutput},
+    (WORKFLOW_OUTPUTS, RunOutput): on_run_event,
+    (WORKFLOW_OUTPUTS, Progressed): on_run_event,
     (RESOLUTIONS, Resolution): on_resolution,
     (OUTPUTS_TIMERS, TimerFired): on_timer,
 }
@@ -653,7 +684,7 @@ PROCESSOR: Final = Processor(
     OutputsState,
     HANDLERS,
     accepts=accepts,
-    after_handler=forward_to_run,
+    after_handler=runs.finish,
     can_defer=can_defer,
     on_unprocessable=on_unprocessable,
     reads_outside=True,

@@ -136,6 +136,9 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.SignOffRequested: "the model {model_id} has earned the rule {rule}; request {request_id} asks for a sign-off",
     # workflows
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
+    ev.RunGranted: f"the workflow engine may start a run for {JOB}",
+    ev.RunOutput: "run {worker_id} returned {output_size_bytes} encrypted bytes",
+    ev.RunOutputReviewed: "output review decides {output_safety_decision} for the output of run {run_id}{reason:: @}",
     ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunStarted: "run {run_id} of workflow {workflow} starts, by {agent_id}",
     ev.StepChanged: "run {run_id}{step:, step @}: {change}, attempt {attempt}{branch:, continues with @}{reason:: @}",

@@ -27,6 +27,7 @@ from sluicegate.processors.base.control import Control
 from sluicegate.processors.gate.probe_draws import PendingProbe
 from sluicegate.processors.gate.probes import Probe, build_probe
 from sluicegate.processors.gate.state import GateContext
+from sluicegate.processors.outputs.runs import to_job_event
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.overruled import OverruledControl
 from sluicegate.processors.verify.recorded_answers import RecordedAnswers
@@ -49,6 +50,7 @@ from sluicegate.schemas.events import (
     ReadingEvent,
     Relay,
     Result,
+    RunOutput,
     SecondReviewDrawn,
 )
 from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
@@ -64,6 +66,7 @@ from sluicegate.streams.contract.topics import (
     OUTPUTS,
     REQUESTS,
     RESULTS,
+    WORKFLOW_OUTPUTS,
 )
 from sluicegate.streams.keys.identity import get_signed_ms
 from sluicegate.streams.log.scratch import DiskDict, StoredRecords
@@ -243,6 +246,7 @@ class Replayer:
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
         """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
+        self._run_outputs: DiskDict[str, RunOutput] = DiskDict(str, RunOutput)
         self._asked_hashes: DiskDict[tuple[str, int, str], str] = DiskDict(tuple[str, int, str], str)
 
     @cached_property
@@ -298,20 +302,22 @@ class Replayer:
         """Check whether a step of output review is about a job whose output is removed."""
         if step.processor.journal_topic != RESULTS:
             return False
-        job_ids = {getattr(event, "job_id", None) or "" for _, event in group}
+        job_ids = {getattr(to_job_event(event), "job_id", None) or "" for _, event in group}
         return bool(source.original_sha256) or any((source.key, job_id) in self._removed for job_id in job_ids)
 
     def _build_index(self) -> None:
         """Index the records from which recorded answers are taken. This runs once, when a step first needs them."""
         if self._indexed:
             return
-        for record in self._records.iter_records(INTENTS, REQUESTS):
+        for record in self._records.iter_records(INTENTS, REQUESTS, WORKFLOW_OUTPUTS):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
                     self._intents.setdefault((event.job_id, get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
+            elif isinstance(event, RunOutput) and record.topic == WORKFLOW_OUTPUTS:
+                self._run_outputs.setdefault(event.worker_id, event)
             elif isinstance(event, Relay) and event.question is not None and record.topic == REQUESTS and event.job_id:
                 self._asked_hashes[event.agent_id, event.question.seq, event.to_key] = event.question.call_hash
         self._indexed = True
@@ -331,7 +337,7 @@ class Replayer:
             self._keys.begin_step(control)
             source = self._restore_output(source, group)
         self._keys.begin_step(control)
-        events = [event for _, event in group]
+        events = [to_job_event(event) for _, event in group]
         replay = ReplayControl(
             control, step.processor.name, events, lambda is_probe: self._draws.get((get_position(source), is_probe))
         )
@@ -358,7 +364,7 @@ class Replayer:
         # The second run takes what it cannot read from the journal.
         self._build_index()
         is_unreadable = bool(first.erased) or self._keys.was_withheld
-        answers = RecordedAnswers(events, self._requests, self._intents)
+        answers = RecordedAnswers(events, self._requests, self._intents, self._run_outputs)
         answers.is_output_removed = is_output_removed
         answers.has_older_findings = has_other_detectors
         replay.substitutes = {**replay.substitutes, **answers.substitutes}
@@ -458,7 +464,7 @@ class Replayer:
         return True
 
     def _has_recorded_contents(self, rerun: RerunResult) -> bool:
-        """Check whether the intents and requests of a workflow's step have the contents that the log has.
+        """Check whether the intents, requests and outputs of a workflow's step have the contents that the log has.
 
         A run continues without a value that was erased, so its journal is the same before and after the erasure. Only
         these contents show whether the step really ran without the value.
@@ -466,6 +472,8 @@ class Replayer:
         self._build_index()
         for output in rerun.outputs:
             event = self._codec.decode(output.value)
+            if isinstance(event, RunOutput) and event != self._run_outputs.get(event.worker_id):
+                return False
             recorded: Intent | ApprovalRequest | None
             if isinstance(event, Intent):
                 recorded = self._intents.get((event.job_id, get_signed_ms(output.headers)))

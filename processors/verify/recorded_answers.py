@@ -33,7 +33,7 @@ from sluicegate.processors.outputs.content_review import (
 )
 from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext
 from sluicegate.processors.verify.recorded_reading import CONTENT_FAULTS, RecordedReading
-from sluicegate.processors.workflows import effects
+from sluicegate.processors.workflows import effects, returns
 from sluicegate.processors.workflows import step as runs
 from sluicegate.processors.workflows.state import LoadedRun, RunContext
 from sluicegate.schemas import events as ev
@@ -49,6 +49,7 @@ class RecordedAnswers(RecordedReading):
         events: The journal events of the input.
         requests: Approval requests, by their id.
         intents: The intents of workflows, by job id and the time of their step in ms.
+        run_outputs: What runs have sent to output review, by run id.
     """
 
     def __init__(
@@ -56,10 +57,12 @@ class RecordedAnswers(RecordedReading):
         events: Sequence[ev.Event],
         requests: Mapping[str, ev.ApprovalRequest],
         intents: Mapping[tuple[str, int], ev.Intent],
+        run_outputs: Mapping[str, ev.RunOutput],
     ) -> None:
         super().__init__(events)
         self._requests = requests
         self._intents = intents
+        self._run_outputs = run_outputs
         self.is_output_removed = False
         """Whether the archive has removed a raw output of the job."""
         self.substitutes: Final[Mapping[Callable[..., Any], Callable[..., Any]]] = {
@@ -74,7 +77,8 @@ class RecordedAnswers(RecordedReading):
             effects.build_intent_parts: self._build_parts,
             effects.seal_request_payload: self._get_shown_payload,
             effects.list_unlocked: self._list_unlocked,
-            effects.seal_run_output: self._get_output,
+            returns.seal_result: self._get_result,
+            returns.seal_output: self._get_output,
         }
 
     # --- outputs
@@ -138,12 +142,12 @@ class RecordedAnswers(RecordedReading):
 
     # --- workflows
 
-    def _find_payload_fault(self, ctx: RunContext, event: ev.Trigger) -> tuple[str, str] | None:
+    def _find_payload_fault(self, ctx: RunContext, payload: ev.Sealed) -> tuple[str, str] | None:
         self.used_recorded = True
         refusal = next(self._iter_events(ev.Refused), None)
         if refusal is None or refusal.code not in (*CONTENT_FAULTS, PAYLOAD_ERASED):
             return None
-        if runs.check_trigger_payload(ctx, event) is None:  # The payload is readable and valid after all.
+        if runs.check_trigger_payload(ctx, payload) is None:  # The payload is readable and valid after all.
             return None
         return refusal.code, refusal.message
 
@@ -192,9 +196,18 @@ class RecordedAnswers(RecordedReading):
             return effects.seal_request_payload(now, step, agent_id, topic, request)
         return recorded.payload, recorded.job_hash
 
-    def _get_output(self, now: LoadedRun, last: str) -> ev.Sealed | None:
+    def _get_result(self, now: LoadedRun, last: str) -> returns.SealedOutput | None:
+        recorded = self._find_run_output(now.ctx)
+        return recorded if recorded is not None and recorded.is_result else None
+
+    def _get_output(self, ctx: RunContext, payload: ev.Sealed, value: Any) -> returns.SealedOutput:
+        return self._find_run_output(ctx) or returns.seal_output(ctx, payload, value)
+
+    def _find_run_output(self, ctx: RunContext) -> returns.SealedOutput | None:
         self.used_recorded = True
-        return next((event.output for event in self._iter_events(ev.RunEnded)), None)
+        if (sent := self._run_outputs.get(ctx.key)) is None:
+            return None
+        return returns.SealedOutput(sent.output, sent.output_hash, sent.output_size_bytes, sent.reviewed_as is not None)
 
 
 class _RecordedStateMachine(RunStateMachine):

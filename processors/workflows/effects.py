@@ -7,7 +7,7 @@ The state machine only lists *effects*. `apply_effects` turns each of them into 
     Withdraw       a withdrawal of such an intent or request
     StartTimer     a TimerRequest
     StepEvent      StepChanged, in the run's journal
-    EndRun         RunEnded, in the run's journal
+    EndRun         the run's output for review, and RunEnded (`returns.py`)
 
 A run's intents pass the gate like any others. Their context shows reviewers the whole chain: who began the run, with
 which payload, and the reviewed result of each earlier step.
@@ -24,6 +24,7 @@ from sluicegate.policies.documents.definition import WHOLE_RUN, ExpressionError,
 from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.policies.people.requests import AMOUNT, make_ask_rule
+from sluicegate.policies.rules.constraints import ConstraintError
 from sluicegate.policies.snapshot.workflow_approvers import LAYER, build_ask, describe_unlocked, resolve_step_terms
 from sluicegate.policies.workflows.graph import find_unlocked_actions
 from sluicegate.policies.workflows.run import EndRun, OpenRequest, StartTimer, StepEvent, SubmitAction, Withdraw
@@ -31,9 +32,10 @@ from sluicegate.processors.base.chains import Chain, compute_call_hash, relay_de
 from sluicegate.processors.base.context import ERASED_REASON, get_decider
 from sluicegate.processors.base.requests import build_request, send_request, withdraw_request
 from sluicegate.processors.workflows import unlocks
-from sluicegate.processors.workflows.state import CLEANUP_TIMER, LoadedRun, StepResult, result_name
+from sluicegate.processors.workflows.returns import LOST_RECORDS_WARNING, end_run
+from sluicegate.processors.workflows.state import LoadedRun, StepResult, result_name, to_json
 from sluicegate.schemas.end_users import copy_user
-from sluicegate.schemas.errors import KeyErased, SealingError
+from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.events import (
     Ancestor,
     Ask,
@@ -42,7 +44,6 @@ from sluicegate.schemas.events import (
     IdenticalCall,
     Intent,
     Resolution,
-    RunEnded,
     Sealed,
     StepChanged,
     UnlockedAction,
@@ -59,7 +60,6 @@ if TYPE_CHECKING:
 CONTEXT_BYTES_MAX: Final = 100_000
 """If the context for reviewers is larger than this, its large values are left out."""
 ENGINE_VERSION: Final = "1"
-LOST_RECORDS_WARNING: Final = "the log has lost records, so this run may have gone further than it shows; check by hand"
 INPUT_ERROR_PREFIX: Final = "its input cannot be made: "
 """How the reason begins when an action fails because its input cannot be made."""
 
@@ -86,22 +86,6 @@ def _withdraw(loaded: LoadedRun, machine: RunStateMachine, effect: Withdraw) -> 
 def _set_timer(loaded: LoadedRun, machine: RunStateMachine, effect: StartTimer) -> None:
     fire_at_ms = loaded.ctx.at_ms + int(effect.delay_sec * 1000)
     loaded.ctx.set_timer(f"{effect.kind}/{effect.attempt}/{effect.step}", fire_at_ms)
-
-
-def _end_run(loaded: LoadedRun, machine: RunStateMachine, effect: EndRun) -> None:
-    reasons = [effect.reason, LOST_RECORDS_WARNING if loaded.has_lost_records else ""]
-    loaded.ctx.journal(
-        RunEnded,
-        run_id=loaded.ctx.key,
-        workflow=loaded.start.workflow,
-        outcome=effect.outcome,
-        reason="; ".join(filter(None, reasons)) or None,
-        output=_get_run_output(loaded),
-        took_ms=loaded.ctx.at_ms - loaded.start.at_ms,
-    )
-    # The ids of its jobs are made of the run's id, so the run is kept for as long as the gate keeps them.
-    forget_at_ms = loaded.ctx.at_ms + loaded.ctx.control.settings.idempotency_window_sec * 1000
-    loaded.ctx.set_timer(f"{CLEANUP_TIMER}/0/", forget_at_ms)
 
 
 def _journal_step(loaded: LoadedRun, machine: RunStateMachine, change: StepEvent) -> None:
@@ -155,8 +139,9 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
     agent_id, job_id = _get_agent_id(loaded, act.step), loaded.job_id(act.step, act.attempt)
     approval = None if act.approval is None else loaded.definition.steps[act.approval]
     try:
+        constraints = _merge_constraints(loaded, step)
         parts = ctx.control.read_sealed(build_intent_parts, loaded, step, agent_id, job_id, act.approval or act.step)
-    except (ExpressionError, TypeError, ValueError) as problem:
+    except (ConstraintError, ExpressionError, TypeError, ValueError) as problem:
         machine.input_failed(act.step, act.attempt, f"{INPUT_ERROR_PREFIX}{problem}")
         return
     intent = Intent(
@@ -176,7 +161,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         ask=None if approval is None else _build_ask(loaded, approval, job_id, step.retry.attempts),
         correlation_id=loaded.start.correlation_id,
         tenant=ctx.control.tenant,
-        constraints=_to_json(dict(step.constraints)).decode(),
+        constraints=to_json(constraints).decode(),
         ancestors=[*_get_chain(loaded, step).ancestors],
     )
     earlier, active = loaded.guards.list_given(step) or loaded.guards.list_owed(step), ctx.control.state.active
@@ -187,6 +172,13 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         asked = intent.ask or Ask(reason=f"step `{act.step}`")
         intent.ask = msgspec.structs.replace(asked, reason=f"{asked.reason}: {LOST_RECORDS_WARNING}")
     ctx.send(INTENTS, agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
+
+
+def _merge_constraints(loaded: LoadedRun, step: Step) -> dict[str, Any]:
+    """Return a step's constraints, tightened by those of the job that has started the run. Raises ConstraintError."""
+    inherited = {} if loaded.start.job is None else msgspec.json.decode(loaded.start.job.constraints)
+    own = dict(step.constraints)
+    return dict(loaded.ctx.control.policy.merge_constraints(own, inherited)) if inherited else own
 
 
 class IntentParts(msgspec.Struct, frozen=True):
@@ -207,7 +199,7 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
     payload = loaded.values.build_payload(loaded.run, step)
     if any(text == REDACTED for _, text in iter_strings(payload)):  # the starter may pass on what was hidden from it
         raise ExpressionError(f"it has `{REDACTED}` in place of a value; start the run with the real value")
-    content = _to_json(payload)
+    content = to_json(payload)
     cap = control.settings.payload_bytes_max - SALT_BYTES
     if len(content) > cap:
         raise ExpressionError(
@@ -265,7 +257,7 @@ def list_unlocked(loaded: LoadedRun, step: Step, ask: Ask, carrier_id: str) -> l
         unlocked[-1].has_amount = AMOUNT in policy.get_action(action.topic).facts
         if payload is not None:
             unlocked[-1].call_hash = compute_call_hash(
-                loaded.ctx, loaded.start.agent_id, action.topic, msgspec.json.decode(_to_json(payload))
+                loaded.ctx, loaded.start.agent_id, action.topic, msgspec.json.decode(to_json(payload))
             )
     return unlocked
 
@@ -298,21 +290,16 @@ def _build_context(loaded: LoadedRun, step: str) -> bytes:
         "began_with": began_with,
         "steps_before": earlier_steps,
     }
-    content = _to_json(chain)
+    content = to_json(chain)
     if len(content) > CONTEXT_BYTES_MAX:
         # The trigger and each result get an equal share of the space. A larger value is replaced by a note.
         for section in (*earlier_steps, chain):
             name = "result" if "result" in section else "began_with"
-            size = len(_to_json(section[name]))
+            size = len(to_json(section[name]))
             if size > CONTEXT_BYTES_MAX // (len(earlier_steps) + 1):
                 section[name] = f"left out, it has {size} bytes"
-        content = _to_json(chain)
+        content = to_json(chain)
     return content
-
-
-def _to_json(value: Any) -> bytes:
-    """Encode a value as JSON with sorted keys, so that running a step again gives the same bytes."""
-    return msgspec.json.encode(value, order="sorted")
 
 
 # --- the run's own approval requests
@@ -396,32 +383,11 @@ def seal_request_payload(
     return control.keys.seal(content, salt, key_id, request_id), job_hash(content, topic, agent_id, [], salt)
 
 
-def _get_run_output(loaded: LoadedRun) -> Sealed | None:
-    last_step = loaded.values.find_last_step(loaded.run, None)
-    if last_step is None or loaded.run.outcome != "completed":
-        return None
-    return loaded.ctx.control.read_sealed(seal_run_output, loaded, last_step)
-
-
-def seal_run_output(loaded: LoadedRun, last_step: str) -> Sealed | None:
-    """Return the run's output: the reviewed result of its last action, sealed under the key of its trigger."""
-    trigger = loaded.start.trigger
-    try:
-        content = _to_json(loaded.values.get_result(loaded.run, last_step))
-        if len(content) > loaded.ctx.control.settings.payload_bytes_max:
-            return None  # `output` may repeat values; the result itself is in job.results
-        key_id = "" if trigger.algorithm == NONE else trigger.key_id
-        salt = loaded.ctx.control.agent_key(_get_agent_id(loaded, last_step)).salt(f"{loaded.ctx.key}#output")
-        return loaded.ctx.control.keys.seal(content, salt, key_id, f"{loaded.ctx.key}#output")
-    except (ExpressionError, SealingError):
-        return None
-
-
 _EFFECT_HANDLERS: Final[dict[type, Callable[[LoadedRun, RunStateMachine, Any], None]]] = {
     StepEvent: _journal_step,
     SubmitAction: _submit_action,
     OpenRequest: _request_approval,
     Withdraw: _withdraw,
     StartTimer: _set_timer,
-    EndRun: _end_run,
+    EndRun: lambda loaded, _machine, effect: end_run(loaded, effect),
 }

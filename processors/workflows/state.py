@@ -33,7 +33,7 @@ ID_CHARS_MAX: Final = 200
 START_ENTRY: Final = "begun"
 RUN_ENTRY: Final = "run"
 CLEANUP_TIMER: Final = "forget"
-"""The timer that deletes the state of a finished run."""
+"""The timer that deletes the state of a finished run. Before the run's end, it limits or renews a wait for review."""
 
 
 class RunState(ProcessorState, kw_only=True):
@@ -43,6 +43,15 @@ class RunState(ProcessorState, kw_only=True):
 
 
 RunContext = StepContext[RunState]
+
+
+class CallingJob(msgspec.Struct):
+    """The job of an agent that has called a workflow as a tool. ``constraints`` are those of its grant, as JSON."""
+
+    job_id: str
+    grant_id: str
+    attempt: int
+    constraints: str = "{}"
 
 
 class RunStart(msgspec.Struct, kw_only=True):
@@ -59,6 +68,7 @@ class RunStart(msgspec.Struct, kw_only=True):
     correlation_id: str | None = None
     ancestors: tuple[Ancestor, ...] = ()
     """What the parents of its trigger have led to."""
+    job: CallingJob | None = None
 
 
 class StepResult(msgspec.Struct):
@@ -147,6 +157,11 @@ def request_id(run_id: str, step: str, attempt: int) -> str:
 def result_name(step: str) -> str:
     """Return the name of the entry with a step's result."""
     return f"result/{step}"
+
+
+def to_json(value: Any) -> bytes:
+    """Encode a value as JSON with sorted keys, so that running a step again gives the same bytes."""
+    return msgspec.json.encode(value, order="sorted")
 
 
 def open_json(ctx: RunContext, sealed: Sealed) -> Any:

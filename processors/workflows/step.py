@@ -6,7 +6,10 @@ carry out what follows. For a workflow with two actions:
     input                         what the engine writes
     Trigger                       RunStarted, and an Intent for the first action
     Result of the first action    an Intent for the second action
-    Result of the second action   RunEnded
+    Result of the second action   RunOutput, for output review
+    RunOutputReviewed             RunEnded
+
+An agent's job can start a run in place of a trigger (`calls.py`).
 
 The engine never runs an action itself. The gate judges a run's intents like those of any agent, so a workflow cannot
 get around the policy.
@@ -37,12 +40,14 @@ from sluicegate.processors.base.context import (
 )
 from sluicegate.processors.gate.limits import check_envelope
 from sluicegate.processors.outputs.state import BREACH
+from sluicegate.processors.workflows import calls, returns
 from sluicegate.processors.workflows.effects import apply_effects, report_denial
 from sluicegate.processors.workflows.parents import PARENTS_TIMER, PENDING_ENTRY, PendingTrigger, ask_about_parents
 from sluicegate.processors.workflows.state import (
     CLEANUP_TIMER,
     RUN_ENTRY,
     START_ENTRY,
+    CallingJob,
     ExecutedCommand,
     LoadedRun,
     RunContext,
@@ -62,6 +67,7 @@ from sluicegate.schemas.events import (
     Decision,
     Event,
     Granted,
+    GrantWithdrawn,
     Quarantined,
     Refused,
     Relayed,
@@ -69,10 +75,14 @@ from sluicegate.schemas.events import (
     Result,
     RunChanged,
     RunCommand,
+    RunGranted,
+    RunOutputReviewed,
     RunStarted,
+    Sealed,
     TimerFired,
     Trigger,
 )
+from sluicegate.schemas.ids import CALLED_RUN
 from sluicegate.streams.contract.topics import RESOLUTIONS, RUNS, TRIGGERS, WORKFLOW_REPLIES, WORKFLOWS_TIMERS
 from sluicegate.streams.keys.identity import SignatureCheck
 
@@ -158,9 +168,14 @@ def _drop_trigger(ctx: RunContext, pending: PendingTrigger, code: str, message: 
     )
 
 
-def _begin_run(ctx: RunContext, event: Trigger, ancestors: tuple[Ancestor, ...]) -> None:
+def _begin_run(ctx: RunContext, event: Trigger | RunGranted, ancestors: tuple[Ancestor, ...]) -> None:
     workflows, policy = ctx.control.policy.workflows, ctx.control.policy
-    name = workflows.find_by_trigger(event.trigger) or ""
+    job: CallingJob | None = None
+    if isinstance(event, Trigger):
+        name = workflows.find_by_trigger(event.trigger) or ""
+    else:
+        name, job = workflows.topics[event.topic], calls.to_calling_job(event)
+        calls.set_renewal_timer(ctx)
     start = RunStart(
         workflow=name,
         documents=workflows.to_json(name),
@@ -171,13 +186,15 @@ def _begin_run(ctx: RunContext, event: Trigger, ancestors: tuple[Ancestor, ...])
         on_behalf_of=event.on_behalf_of,
         user_source=event.user_source,
         correlation_id=event.correlation_id,
+        job=job,
     )
     definition = load_definition(start.documents, name)
     ctx.journal(
         RunStarted,
-        run_id=event.run_id,
+        run_id=ctx.key,
         workflow=name,
-        trigger=event.trigger,
+        trigger=definition.trigger,
+        calling_job_id=None if job is None else job.job_id,
         agent_id=event.agent_id,
         definition_hash=workflows.compute_digest(name),
         policy_snapshot=policy.snapshot_name,
@@ -226,6 +243,8 @@ def _check_trigger(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
     control = ctx.control
     if not 0 < len(event.run_id) <= RUN_ID_CHARS_MAX:
         return "malformed", f"a run id must have 1 to {RUN_ID_CHARS_MAX} characters"
+    if event.run_id.startswith(CALLED_RUN):
+        return "malformed", f"run ids that begin with `{CALLED_RUN}` are reserved; use another id"
     misspelt = check_ids(event)
     if misspelt is not None:
         return "malformed", misspelt
@@ -250,13 +269,13 @@ def _check_trigger(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
         return "unknown_trigger", f"{message}; {advice}"
     if not control.policy.workflows.can_start(event.agent_id, workflow):
         return "not_permitted", f"`{event.agent_id}` may not start workflow `{workflow}`; its `agents` say who may"
-    return control.read_sealed(check_trigger_payload, ctx, event)
+    return control.read_sealed(check_trigger_payload, ctx, event.payload)
 
 
-def check_trigger_payload(ctx: RunContext, event: Trigger) -> tuple[str, str] | None:
+def check_trigger_payload(ctx: RunContext, sealed: Sealed) -> tuple[str, str] | None:
     """Return (code, message) if the payload of a trigger is invalid, else None."""
     try:
-        payload = open_json(ctx, event.payload)
+        payload = open_json(ctx, sealed)
     except ExpressionError as problem:
         return (PAYLOAD_ERASED if str(problem) == ERASED_REASON else "malformed"), str(problem)
     return None if isinstance(payload, dict) else ("malformed", "the payload of a trigger must be a JSON object")
@@ -288,6 +307,11 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
     command_entry = f"command/{by}/{event.command_id}"
     if ctx.get(command_entry, ExecutedCommand) is not None:
         _refuse(ctx, event, "repeated", f"command `{event.command_id[:80]}` was already carried out")
+        return
+    if event.action == "retry" and loaded.start.job is not None:
+        _refuse(
+            ctx, event, "not_now", "the agent that called this run has its result; let it call the tool again"
+        )
         return
     machine = _build_state_machine(loaded)
     reason = None if is_own_cancel else event.reason  # an agent's text is never used as a reason
@@ -336,7 +360,61 @@ def _refuse(ctx: RunContext, event: Trigger | RunCommand, code: str, message: st
     )
 
 
+# --- runs that an agent has called as a tool
+
+
+def on_run_granted(ctx: RunContext, event: RunGranted) -> None:
+    """Begin the run of a granted job, once, or end that job as not run."""
+    if not calls.is_signed_by_gate(ctx):
+        ctx.refuse(subject="grant", code="wrong_signer", message="not signed by the gate", incident=True)
+    elif ctx.state.begun:
+        ctx.note("grant", "repeated: the run has already begun")
+    elif not ctx.control.policy.can_call_workflow(event.agent_id, event.topic):
+        _refuse_job(ctx, event, "not_permitted", "the policy has changed, so this agent cannot start this workflow")
+    elif (fault := ctx.control.read_sealed(check_trigger_payload, ctx, event.payload)) is not None:
+        _refuse_job(ctx, event, *fault)
+    else:
+        _begin_run(ctx, event, tuple(event.ancestors))
+
+
+def _refuse_job(ctx: RunContext, event: RunGranted, code: str, message: str) -> None:
+    ctx.state.begun = True  # the job has ended, so a replay of its grant must not start the run later
+    ctx.refuse(agent_id=event.agent_id, subject="trigger", code=code, message=message, run_id=ctx.key)
+    returns.send_not_run(ctx, event.agent_id, calls.to_calling_job(event), event.payload, message)
+
+
+def on_grant_withdrawn(ctx: RunContext, event: GrantWithdrawn) -> None:
+    """Cancel a run whose caller has given up, unless one of its steps is with a worker.
+
+    A client that times out cancels its call too, and then repeats it. As with any tool, work that has started therefore
+    goes on, so that the repeated call gets its result.
+    """
+    loaded = load_run(ctx)
+    if not calls.is_signed_by_gate(ctx):
+        ctx.refuse(subject="withdrawal", code="wrong_signer", message="not signed by the gate", incident=True)
+        return
+    if loaded is None or calls.has_step_with_worker(loaded.run):
+        ctx.note("withdrawal", "too late: a step has its grant, or the run is over")
+        return
+    machine, by = _build_state_machine(loaded), f"agent/{event.agent_id}"
+    if not machine.cancel(f"cancelled by {by}"):
+        ctx.note("withdrawal", "too late: the run is ending")
+        return
+    ctx.journal(RunChanged, run_id=ctx.key, workflow=loaded.start.workflow, action="cancel", by=by)
+    apply_effects(loaded, machine)
+
+
 # --- replies, resolutions and timers
+
+
+def on_output_reviewed(ctx: RunContext, event: RunOutputReviewed) -> None:
+    """End a run that a trigger has started, now that review has decided about its output."""
+    loaded = load_run(ctx)
+    if loaded is None or not loaded.run.awaits_review:
+        ctx.note("reply", "the run does not wait for a review")
+        return
+    returns.record_end(loaded, event)
+    loaded.save()
 
 
 def on_reply(
@@ -373,7 +451,7 @@ def _on_granted(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt:
     state = loaded.run.steps[name]
     if state.approval is not None and event.queue is not None:
         update_queues(loaded, state.approval, [event.queue], {})
-    state.is_corrected = event.is_corrected
+    state.is_corrected, state.granted_attempt, state.queue = event.is_corrected, attempt, event.queue
     return machine.granted(name, attempt)
 
 
@@ -498,7 +576,7 @@ def on_timer(ctx: RunContext, event: TimerFired) -> None:
         ctx.note("timer", "not armed")
         return
     if prefix == CLEANUP_TIMER:
-        _delete_run(ctx, loaded)
+        _on_cleanup_timer(ctx, loaded)
         return
     machine = _build_state_machine(loaded)
     timer_kind = next((kind for kind in TIMER_KINDS if kind == prefix), None)
@@ -509,11 +587,20 @@ def on_timer(ctx: RunContext, event: TimerFired) -> None:
         ctx.note("timer", event.timer_id)
 
 
+def _on_cleanup_timer(ctx: RunContext, loaded: LoadedRun) -> None:
+    if loaded.run.awaits_review:
+        returns.record_end(loaded, None)
+        loaded.save()
+    elif loaded.run.outcome is not None:
+        _delete_run(ctx, loaded)
+    else:
+        ctx.note("timer", "the run is still going on")
+        if loaded.start.job is not None:
+            calls.renew_lease(loaded, loaded.start.job)
+
+
 def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
     """Delete the entries of a finished run. `RunState.begun` remains, so the run's id cannot be used again."""
-    if loaded.run.outcome is None:
-        ctx.note("timer", "the run is still going on")
-        return
     for name in loaded.definition.steps:
         ctx.delete(result_name(name))
         ctx.delete(unlocks_name(name))
@@ -524,6 +611,9 @@ def _delete_run(ctx: RunContext, loaded: LoadedRun) -> None:
 
 def on_unprocessable(ctx: RunContext, event: Event | None, code: str, message: str) -> None:
     """Refuse an input that becomes a dead letter, and cancel its run, which might otherwise go on or wait forever."""
+    if isinstance(event, RunGranted) and not ctx.state.begun and calls.is_signed_by_gate(ctx):
+        _refuse_job(ctx, event, code, "the workflow engine could not process this call")
+        return
     loaded = load_run(ctx) if code in BUG_CODES else None
     if (
         loaded is not None
@@ -544,6 +634,8 @@ def on_unprocessable(ctx: RunContext, event: Event | None, code: str, message: s
         on_reply(ctx, msgspec.structs.replace(event, output=None))
     elif isinstance(event, (Decision, Closed, Refused)):
         on_reply(ctx, event)
+    elif isinstance(event, RunOutputReviewed):
+        on_output_reviewed(ctx, msgspec.structs.replace(event, output=None))
 
 
 def _may_cancel(ctx: RunContext, loaded: LoadedRun) -> bool:
@@ -559,6 +651,9 @@ HANDLERS: Final[Handlers[RunState]] = {
     (TRIGGERS, Trigger): on_trigger,
     (TRIGGERS, RunCommand): on_command,
     **{(WORKFLOW_REPLIES, kind): on_reply for kind in _REPLY_HANDLERS},
+    (WORKFLOW_REPLIES, RunGranted): on_run_granted,
+    (WORKFLOW_REPLIES, GrantWithdrawn): on_grant_withdrawn,
+    (WORKFLOW_REPLIES, RunOutputReviewed): on_output_reviewed,
     (RESOLUTIONS, Resolution): on_resolution,
     (RESOLUTIONS, Relayed): on_relayed,
     (WORKFLOWS_TIMERS, TimerFired): on_timer,

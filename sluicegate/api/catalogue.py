@@ -44,7 +44,8 @@ class Catalogue:
         bundle = parse_published(self.documents)
         self.policy = compile_published(documents, parts) if parts else compile_bundle(bundle)
         self._actions = [entry for entry in bundle.actions.actions if not entry.is_only_title]
-        self._action_topics = list(dict.fromkeys(topic for entry in self._actions for topic in entry.topics))
+        topics = [topic for entry in self._actions for topic in entry.topics]
+        self._action_topics = list(dict.fromkeys([*topics, *sorted(self.policy.workflows.topics)]))
         self._measures_reviewers = bool(self.policy.desk.probes.rate or self.policy.desk.models)
         self.reads_requests = self._measures_reviewers or any(
             ADAPTER in (entry.request_from or ()) for entry in self._actions
@@ -53,6 +54,7 @@ class Catalogue:
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
         rule_topics = [topic for rule in rules for topic in rule.match.topics or ()]
         self._globs = {topic: Glob(topic) for topic in (*self._action_topics, *rule_topics)}
+        self._names_topics = bool(topics or rule_topics)
 
     def get_run_by(self, topic: str) -> RunBy:
         """Return who runs the jobs of a topic: the agent or a worker."""
@@ -132,7 +134,7 @@ class Catalogue:
         """Raise Declined for a topic that no action or rule names, or a payload that breaks its enforced schema."""
         if (misspelt := check_topic_and_tags(topic, ())) is not None:
             raise Declined("unknown_topic", misspelt)
-        if self._globs and not any(glob.matches(topic) for glob in self._globs.values()):
+        if self._names_topics and not any(glob.matches(topic) for glob in self._globs.values()):
             advice = suggest(topic, self._globs, listed_max=5)
             raise Declined("unknown_topic", f"the policy has no topic `{topic}`; add it to `actions.yaml`, or {advice}")
         action = self.policy.get_action(topic)
@@ -143,9 +145,13 @@ class Catalogue:
             raise Declined("unfit_payload", f"{text}; correct the arguments. The schema is in the list of tools")
 
     def list_tools(self, agent_id: str) -> Tools:
-        """List the actions as tool definitions."""
+        """List the actions, and the workflows that an agent may start, as tool definitions."""
         by_name: dict[str, Tool] = {}
         for topic in self._action_topics:
+            workflow = self.policy.workflows.find_by_topic(topic)
+            if workflow is not None and not self.policy.can_call_workflow(agent_id, topic):
+                continue
+            description = f"The action {topic}" if workflow is None else f"Run the workflow {workflow}"
             matching = [
                 action
                 for action in self._actions
@@ -157,9 +163,7 @@ class Catalogue:
             by_name[name] = Tool(
                 name=name,
                 topic=topic,
-                description=next(
-                    (action.description for action in matching if action.description), f"The action {topic}"
-                ),
+                description=next((action.description for action in matching if action.description), description),
                 input_schema=next(
                     (action.payload_schema for action in matching if action.payload_schema), {"type": "object"}
                 ),

@@ -294,7 +294,7 @@ class ToolServer:
         if job.submitted_at_ms < self._clients.served_since_ms:
             self._clients.taken_over[job.job_id] = True
         while not job.has_ended and not ctx.jobs.is_stopping:
-            request.waits_for_person = job.state in _WAITS_FOR_PERSON
+            request.waits_for_person = job.state in _WAITS_FOR_PERSON or job.starts_workflow
             wait_sec = self._clients.patience.limit(job.job_id, WAIT_SEC) if request.waits_for_person else WAIT_SEC
             deadline = ctx.started_at + wait_sec
             if time.monotonic() >= deadline:

@@ -30,6 +30,7 @@ from sluicegate.schemas.events import (
     Started,
     StopAnswered,
 )
+from sluicegate.schemas.ids import CALLED_RUN
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
@@ -95,6 +96,8 @@ class StopFold:
             self._earlier_agents[event.grant_id] = event.earlier_agent_ids
         if not isinstance(event, Started | AttemptStarted | Progressed | Ended | Output | StopAnswered):
             return  # a lapsed or refused grant never ran
+        if event.worker_id.startswith(CALLED_RUN):
+            return  # a workflow's run has no worker that could answer; its steps are jobs of their own
         if isinstance(event, Ended | Output):
             self._ended.add((event.grant_id, event.worker_id))
         if isinstance(event, Started | AttemptStarted | Progressed):

@@ -59,6 +59,7 @@ NOTICES: Final = "approval.notices"
 LOGINS: Final = "approval.logins"
 TRIGGERS: Final = "workflow.triggers"
 WORKFLOW_REPLIES: Final = "workflow.replies"
+WORKFLOW_OUTPUTS: Final = "workflow.outputs"
 RUNS: Final = "workflow.runs"
 TIMER_REQUESTS: Final = "timer.requests"
 TIMER_FIRED_PREFIX: Final = "timer.fired."
@@ -212,7 +213,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "outputs",
         "gate agent api",
         "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
-        "Refused Noted",
+        "RunOutputReviewed Refused Noted",
     ),
     _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
     _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
@@ -268,8 +269,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "run",
         "gate outputs",
         "workflows",
-        "Decision Granted AttemptEnded Closed Refused Quarantined Result",
+        "Decision Granted AttemptEnded Closed Refused Quarantined Result RunGranted GrantWithdrawn RunOutputReviewed",
     ),
+    _define_topic(WORKFLOW_OUTPUTS, "agent", "workflows", "outputs", "RunOutput Progressed"),
     _define_topic(
         RUNS,
         "run",
@@ -340,7 +342,7 @@ APPLICATIONS: Final[dict[str, Application]] = {
         ),
         Application(
             "outputs",
-            (DECISIONS, STARTS, OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
+            (DECISIONS, STARTS, OUTPUTS, WORKFLOW_OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
             RESULTS,
         ),
         Application("desk", (REQUESTS, VERDICTS, DESK_TIMERS), APPROVAL_EVENTS),

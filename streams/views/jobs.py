@@ -43,7 +43,7 @@ from sluicegate.schemas.events import (
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
 
 __all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome", "get_runner_at_grant"]
 
@@ -181,6 +181,8 @@ def _get_gate_state(event: SubmissionEvent) -> JobState | None:
             return "queued" if event.asks == "nobody" else "waiting"
         case AttemptLost():
             return "waiting"
+        case Granted() if event.pool == WORKFLOW_POOL:  # nothing can keep the workflow engine from taking this grant
+            return "running"
         case Granted() | Reopened():
             return "queued"
         case Repeated():

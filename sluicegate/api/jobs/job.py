@@ -34,7 +34,7 @@ from sluicegate.schemas.events import (
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.ids import AGENT_POOL, GRANT_WITHDRAWN_DETAIL
+from sluicegate.schemas.ids import AGENT_POOL, GRANT_WITHDRAWN_DETAIL, WORKFLOW_POOL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.views.jobs import OUTCOMES, JobState, get_runner_at_grant
@@ -149,7 +149,9 @@ class TrackedJob:
 
     @property
     def has_waited_for_person(self) -> bool:
-        """Whether a reviewer was asked about the job or about its output."""
+        """Whether a reviewer was asked about the job or about its output. In a workflow, one may have been."""
+        if self.starts_workflow:
+            return True
         was_asked = self.decision is not None and bool(self.decision.request_id or self.decision.again_after)
         return was_asked or self.has_lost_attempt or (self.result is not None and self.result.request_id is not None)
 
@@ -157,6 +159,11 @@ class TrackedJob:
     def by_agent(self) -> bool:
         """Whether the agent runs the job itself, instead of a worker."""
         return self.decision is not None and self.decision.pool == AGENT_POOL
+
+    @property
+    def starts_workflow(self) -> bool:
+        """Whether the job is a call of a workflow. It counts as running also while the run waits for people."""
+        return self.decision is not None and self.decision.pool == WORKFLOW_POOL
 
     @property
     def topic(self) -> str | None:

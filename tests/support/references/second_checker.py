@@ -192,6 +192,12 @@ class Checker:
             same = terms and all(terms[name] == event[name] for name in TERMS)
             if not same or hash_of(event) != event["job_hash"] or handed[event["grant_id"]] > 1:
                 self.fault(record, "a grant that the gate did not write so")
+        for record, event in self.events("RunGranted", "workflow.replies"):
+            terms = self.granted.get(event["grant_id"])
+            handed[event["grant_id"]] += 1
+            same = terms and all(terms[name] == event[name] for name in ("agent_id", "job_id", "topic", "constraints"))
+            if not same or handed[event["grant_id"]] > 1:
+                self.fault(record, "a run that the gate did not grant so")
         for grant_id in self.granted.keys() - handed.keys():
             if not any(start for name, start in self.starts.items() if name.startswith("job.grants.")):
                 self.faults.append({"place": ["job.grants", -1, -1], "message": f"`{grant_id}` was never handed out"})
@@ -199,8 +205,10 @@ class Checker:
     def results(self) -> None:
         accepted = {e["grant_id"] for _, e in self.events("AttemptStarted", "job.results")}
         claimed = {r["event"]["grant_id"] for r in self.by_name["Granted"] if r["event"]["runner_id"]}
+        claimed |= {e["grant_id"] for _, e in self.events("RunGranted", "workflow.replies")}
         started = accepted & (claimed | {e["grant_id"] for _, e in self.events("Started")})
         outputs = {(e["grant_id"], e["output_hash"]) for _, e in self.events("Output")}
+        outputs |= {(e["grant_id"], e["output_hash"]) for _, e in self.events("RunOutput", "workflow.outputs")}
         done: Counter[str] = Counter()
         for record, event in self.events("Result", "job.results"):
             done[event["grant_id"]] += 1
