@@ -12,7 +12,7 @@ from typing import Any, Protocol, TypeVar
 
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
 from sluicegate.schemas.errors import SluicegateError
-from sluicegate.schemas.events import ApprovalRequest, Decision, Event, GrantRefused, RunEnded, StepChanged
+from sluicegate.schemas.events import ApprovalRequest, Decision, Event, GrantRefused, RunEnded, RunStarted, StepChanged
 from sluicegate.schemas.sealing import NoKeyring
 
 E = TypeVar("E")
@@ -128,8 +128,12 @@ class Job:
 
     @property
     def request(self) -> ApprovalRequest | None:
-        """The open approval request about it, with its queue, tier and deadline; None if no person is asked."""
-        return next((request for request in self._gate.requests() if request.job_id == self.id), None)
+        """The open approval request about it, with its queue, tier and deadline; None if no person is asked.
+
+        For a job that has started a workflow, this can be a request of one of the run's steps.
+        """
+        run_ids = {event.run_id for event in self._gate.events(RunStarted) if event.calling_job_id == self.id}
+        return next((one for one in self._gate.requests() if one.job_id == self.id or one.run_id in run_ids), None)
 
 
 class Run:

@@ -56,6 +56,7 @@ pytestmark = pytest.mark.kafka
 WITHOUT_IDS: Final = ("http", "gated", "proxy", "mcp")
 """Where a call need not have an id of the caller's own. Everywhere else, the framework gives each call one."""
 everywhere = pytest.mark.parametrize("entry", ENTRY_POINTS)
+IBAN: Final = "DE89370400440532013000"
 FILES: Final = {
     "actions.yaml": f"""
 actions:
@@ -63,6 +64,7 @@ actions:
   - {{ topics: ["job.shop.*"], run_by: agent, audience: customer }}
   - {{ topics: {[f"job.box.{name}" for name in NAMES]}, audience: customer }}
   - {{ topics: [job.late.read], pool: late }}
+  - {{ topics: [job.refund.find, job.refund.send] }}
   - {{ topics: [job.kept.read], pool: late, tool_definition: {json.dumps(definition_text({"name": "read"}))} }}
   - {{ topics: [job.shop.visit], targets: {{ how: text }}, request_from: [adapter] }}
 """,
@@ -73,12 +75,33 @@ rules:
   - { id: few, match: { topics: ["job.*.export"] }, decision: allow_with_constraints,
       constraints: { max_affected_rows: 10 } }
   - { id: rest, match: { topics: ["job.*.read", "job.*.visit", "job.*.remote"] }, decision: allow }
+  - { id: refund, match: { topics: [job.workflow.refund, "job.refund.*"] }, decision: allow }
+""",
+    "refund.yaml": """
+name: refund
+trigger: refund.wanted
+steps:
+  find: { type: action, topic: job.refund.find }
+  sign: { type: approval, reason: It pays, depends_on: [find] }
+  send: { type: action, topic: job.refund.send, depends_on: [sign] }
 """,
 }
 
 
 def at_the_api_and(*entries: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("entry", pick_cases(ENTRY_POINTS, "http", *entries))
+
+
+def find_account(call: Any) -> dict[str, str]:
+    """The first step of the workflow `refund`. It writes 1 to the ledger."""
+    pay(call.payload["ledger"], 1, call.payload["how"])
+    return {"iban": IBAN}
+
+
+def send_refund(call: Any) -> dict[str, str]:
+    """The last step of the workflow `refund`. It pays only to the real account."""
+    assert call.payload["iban"] == IBAN
+    return {"status": pay(call.payload["ledger"], call.payload["amount"], ""), "to": IBAN}
 
 
 def use_own_policy(folder: Path) -> None:
@@ -94,6 +117,8 @@ def site(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPa
             McpHandler("box", SERVER, (), ())
         )
         worker.handles("job.shop.remote")(McpHandler("shop", SERVER, (), ()))
+        worker.handles("job.refund.find")(find_account)
+        worker.handles("job.refund.send")(send_refund)
         worker.start()
         try:
             with Operator(tenant.settings()) as operator, Reviewer(tenant.settings(), "ken") as ken:
@@ -588,3 +613,37 @@ def test_a_large_result_is_reviewed_and_can_be_erased(site: ApiTenant, tmp_path:
 def test_the_log_of_all_these_calls_verifies(site: ApiTenant) -> None:
     """`verify` reproduces every decision about joined, cancelled and denied calls."""
     site.tenant.run("verify")
+
+
+@pytest.mark.parametrize("entry", [name for name in ENTRY_POINTS if name not in ("proxy", "hooks")])
+def test_a_workflow_is_called_like_any_tool(chat: Chat) -> None:
+    """The model waits for the run's approval, the real account is paid once, and the model reads a reviewed result."""
+    call = chat.call("refund", namespace="workflow")
+    (request,) = chat.await_requests(1)
+    assert chat.runs == [1]
+    chat.approve(request)
+    read = call.read()
+    assert ("paid" in read, "[REDACTED]" in read, IBAN in read, chat.runs) == (True, True, False, [1, 900]), read
+
+
+@pytest.mark.parametrize("entry", ["mcp"])
+def test_a_retry_after_a_timeout_joins_the_workflows_run(chat: Chat) -> None:
+    """The cancellation of a client that times out does not stop a run whose step is with a worker."""
+    first = chat.call("refund", "wait", namespace="workflow")
+    until(lambda: chat.runs)
+    first.stop()
+    retry = chat.call("refund", "wait", namespace="workflow")
+    chat.call("read", arguments=chat.arguments() | {"amount": 2}).read()  # it takes longer than the cancellation does
+    chat.let_finish()
+    chat.approve(chat.await_requests(1)[0])
+    assert ("paid" in retry.read(), chat.runs) == (True, [1, 2, 900])
+
+
+@at_the_api_and("mcp")
+def test_a_cancelled_call_stops_a_workflow_that_waits_for_a_person(chat: Chat) -> None:
+    """The request leaves the queue, so nobody can approve the payment any more."""
+    call = chat.call("refund", namespace="workflow")
+    chat.await_requests(1)
+    call.stop()
+    chat.await_requests(0)
+    assert chat.runs == [1]

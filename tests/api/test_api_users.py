@@ -22,7 +22,7 @@ from sluicegate.api.app import make_app
 from sluicegate.api.end_users import find_oidc_user
 from sluicegate.coding_agents.endpoints import OPERATIONS
 from sluicegate.schemas.end_users import EndUser, get_user
-from sluicegate.schemas.events import Closed, Decision, Intent, TokenChanged
+from sluicegate.schemas.events import Closed, Decision, GrantWithdrawn, Intent, TokenChanged
 from sluicegate.schemas.ids import token_sha256
 from tests.support.worlds.api_world import ApiWorld, serve_in_memory
 from tests.support.worlds.user_world import ANN, BOB, BUNDLE, sign_user
@@ -253,3 +253,37 @@ def test_a_job_that_may_have_run_is_not_called_unknown_without_a_warning(site: S
     site.world.command("records_lost", "everything", jobs=["job:deployer/lost", "job:deployer/waiting"])
     for job_id, warning in (("lost", "may have run"), ("waiting", "may have run"), ("other", "may still run")):
         assert warning in str(site.send("token", "GET", f"jobs/{job_id}?wait_sec=0"))
+
+
+def publish_workflows(site: Site) -> None:
+    flow = "{name: %s, trigger: %s, agents: [%s], steps: {pay: {type: action, topic: job.bank.pay}}}"
+    flows = {f"{name}.yaml": flow % (name, name, agent) for name, agent in (("fee", "deployer"), ("wage", "other"))}
+    rules = "rules: [{id: all, match: {topics: ['job.*']}, decision: allow}]"
+    site.world.activate(policy_files(**flows, **{"actions.yaml": ACTIONS, "safety-policy.yaml": rules}))
+
+
+def test_a_workflow_is_a_tool_of_the_agents_that_may_start_it(site: Site) -> None:
+    """The list of tools has it without an entry in `actions.yaml`."""
+    publish_workflows(site)
+    tools = [tool for tool in site.send("ann", "GET", "tools")["tools"] if "workflow" in tool["topic"]]
+    assert [(tool["name"], tool["run_by"]) for tool in tools] == [("workflow_fee", "worker")]
+    assert site.submit("ann", topic="job.workflow.wage")["state"] == "denied"
+
+
+def test_a_workflows_run_belongs_to_the_user_who_called_it(site: Site) -> None:
+    """Its steps have that user and conversation, a retry joins it, and another user neither sees nor cancels it."""
+    publish_workflows(site)
+    anns, again, bobs = (site.submit(user, topic="job.workflow.fee")["job_id"] for user in ("ann", "ann", "bob"))
+    steps = [one for one in site.world.events("job.decisions", Decision) if one.agent_id == "workflow/fee"]
+    assert anns == again != bobs
+    assert [(get_user(step), step.correlation_id) for step in steps] == [(ANN, "room"), (BOB, "room")]
+    for method, path in (("GET", f"jobs/{anns}"), ("POST", f"jobs/{anns}/cancel")):
+        assert "state" not in site.send("bob", method, path)
+    assert not site.world.events("workflow.replies", GrantWithdrawn)
+
+    site.world.start(grant := site.world.grants(steps[0].job_id)[0])
+    site.world.finish(grant, b'{"fee":3}')
+    site.world.advance(3_600)  # the result of a workflow stays available for a retry, because it may come late
+    site.world.follow()
+    retried = site.submit("ann", topic="job.workflow.fee")
+    assert (retried["job_id"], retried["output"]) == (anns, {"fee": 3})

@@ -6,7 +6,7 @@ import { conversation } from "sluicegate";
 import { gated } from "sluicegate/ai";
 import { scripted } from "./yours.js";
 
-const { name, input, conversationId, request, secret } = JSON.parse(process.argv[2]);
+const { name, input, conversationId, request, secret, namespace } = JSON.parse(process.argv[2]);
 const own = tool({
   inputSchema: jsonSchema({ type: "object" }),
   execute({ ledger, amount, how }) {
@@ -26,6 +26,6 @@ model.doGenerate = async (given) => {
 
 const stopped = new AbortController();
 process.on("SIGTERM", () => stopped.abort());
-const tools = gated("shop", { [name]: own }, { runId: conversationId });
+const tools = gated(namespace, { [name]: own }, { runId: conversationId });
 const run = () => generateText({ model, tools, prompt: "go", stopWhen: stepCountIs(2), abortSignal: stopped.signal });
 console.log(JSON.parse((await conversation({ request }, run)).text)[0]);

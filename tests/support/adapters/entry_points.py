@@ -43,6 +43,7 @@ class Use(NamedTuple):
     url: str
     request: str = ""
     own_id: str | None = None
+    namespace: str = "shop"
 
 
 class EntryPoint(ABC):
@@ -66,7 +67,7 @@ class PlainHttp(EntryPoint):
     """The requests that the guide to the agent API describes."""
 
     async def call(self, use: Use) -> str:
-        claim, topic = secrets.token_hex(8), f"job.shop.{use.tool}"
+        claim, topic = secrets.token_hex(8), f"job.{use.namespace}.{use.tool}"
         job: dict[str, Any] = {"topic": topic, "payload": use.arguments, "correlation_id": use.conversation_id}
         job |= {"claim": claim, "job_id": use.own_id, "session": {"request": use.request}, "wait_sec": 0}
         headers = {"Authorization": f"Bearer {self.token}"}
@@ -103,7 +104,7 @@ class GatedFunction(EntryPoint):
             return await asyncio.to_thread(lifecycle_tool.pay, ledger, amount, how)
 
         async with AsyncClient(use.url, self.token) as client:
-            function = gated(f"job.shop.{use.tool}", client=client, wait_sec=WAIT_SEC)(pay)
+            function = gated(f"job.{use.namespace}.{use.tool}", client=client, wait_sec=WAIT_SEC)(pay)
             with conversation(use.conversation_id, request=use.request):
                 return (await (function.once(use.own_id) if use.own_id else function)(**use.arguments)).text
 
@@ -116,7 +117,9 @@ class Framework(EntryPoint):
     async def call(self, use: Use) -> str:
         module, _, name = self.kind.partition(":")
         options = {"url": use.url, "token": self.token}
-        run = getattr(import_module(module), name)(f"job.shop.{use.tool}", lifecycle_tool.pay, use.arguments, **options)
+        run = getattr(import_module(module), name)(
+            f"job.{use.namespace}.{use.tool}", lifecycle_tool.pay, use.arguments, **options
+        )
         with conversation(use.conversation_id, request=use.request):
             while True:
                 step = asyncio.ensure_future(asyncio.to_thread(self._go, run))
@@ -165,7 +168,8 @@ class McpClient(EntryPoint):
     async def call(self, use: Use) -> str:
         meta: Any = {"sluicegate/conversation": use.conversation_id}
         meta |= {"claudecode/toolUseId": use.own_id} if use.own_id else {}
-        return _read_text(await self.call_until_done(self.prefix + use.tool, use.arguments, meta))
+        prefix = self.prefix if use.namespace == "shop" else f"{use.namespace}_"
+        return _read_text(await self.call_until_done(prefix + use.tool, use.arguments, meta))
 
     async def call_until_done(self, tool: str, arguments: dict[str, Any], meta: Any) -> Any:
         result = await self.client.call_tool(tool, arguments, meta=meta)
@@ -229,7 +233,7 @@ class TypeScript(EntryPoint):
 
     async def call(self, use: Use) -> str:
         given = {"name": use.tool, "input": use.arguments, "conversationId": use.conversation_id}
-        given |= {"request": use.request, "secret": lifecycle_tool.SECRET}
+        given |= {"request": use.request, "secret": lifecycle_tool.SECRET, "namespace": use.namespace}
         environment = {**os.environ, **self.environment(use.url)}
         return await _run_program(["node", "lifecycle.js", json.dumps(given)], self.folder, environment)
 

@@ -66,6 +66,8 @@ class Submission:
     granted: ev.Granted | None = None
     outcome: str | None = None
     closed_at_ms: int = 0
+    run_id: str | None = None
+    """The workflow run that the job has started."""
     is_cancelled: bool = False
     approved_kinds: Counter[str] = field(default_factory=Counter)
     is_released_by_person: bool = False
@@ -79,6 +81,9 @@ class Checks:
         self._actors, self._tenant, self._truth = actors, actors.tenant, actors.truth
         self.submissions: dict[SubmissionKey, Submission] = {}
         self.open_runs: set[str] = set()
+        self._callers: dict[str, SubmissionKey] = {}
+        """The job that was granted each run, by run id."""
+        self._run_reports: dict[str, str] = {}
         self._latest: dict[tuple[str, str], SubmissionKey] = {}
         self._visible: dict[tuple[str, str], list[Entry]] = defaultdict(list)
         """The records about each job that its agent may read."""
@@ -152,9 +157,18 @@ class Checks:
                 self._check_named_approvers(event)
             case ev.RunStarted():
                 self.open_runs.add(event.run_id)
+                if event.calling_job_id is not None:
+                    submission = self.submissions[self._callers[event.run_id]]
+                    require(submission.run_id is None, "a job starts one workflow run", event.calling_job_id)
+                    submission.run_id = event.run_id
             case ev.RunEnded() if record.topic == RUNS:
                 require(event.run_id in self.open_runs, "a workflow run ends once", event.run_id)
                 self.open_runs.discard(event.run_id)
+                self._run_reports[event.run_id] = "ok" if event.outcome == "completed" else "error"
+            case ev.RunGranted():
+                self._callers[record.key.decode()] = self._latest[event.agent_id, event.job_id]
+            case ev.Refused(subject="trigger", run_id=str(run_id)) if run_id in self._callers:
+                self._run_reports[run_id] = "error"
 
     def _check_probes_and_model(self, record: Record, event: ev.Event | None) -> None:
         if record.topic not in (REQUESTS, VERDICTS, APPROVAL_EVENTS) or isinstance(event, ev.VerdictAccepted):
@@ -333,7 +347,9 @@ class Checks:
         if outcome is None:
             return
         shown, reports = outcome.outcome, {run.report for run in runs}
-        require(not (runs and shown in NOT_RUN), "what may have run is never reported as not run", f"{key}: {shown}")
+        reports |= {self._run_reports.get(run_id) for run_id, caller in self._callers.items() if caller == key}
+        has_run = runs or submission.run_id
+        require(not (has_run and shown in NOT_RUN), "what may have run is never reported as not run", f"{key}: {shown}")
         require(shown != "succeeded" or reports & {"ok", "secret"}, "a job is shown to succeed only if it did", key)
         require(shown != "failed" or reports & {"error", "overran"}, "a job is shown to fail only if it did", key)
         require(shown != "unknown" or submission.granted, "a job without a grant is not shown as unknown", key)

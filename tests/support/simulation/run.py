@@ -261,7 +261,10 @@ class Chooser:
                 self._pick("cancel", "pause", "resume"),
             )
         self._count += 1
-        return "start_workflow", f"r{self._count}", self._pick(*AGENTS), self._pick("order", "survey")
+        agent, workflow = self._pick(*AGENTS), self._pick("order", "survey")
+        if self._count % 2:  # the agent calls the workflow as a tool
+            return "submit", f"j{self._count}", agent, f"job.workflow.{workflow}"
+        return "start_workflow", f"r{self._count}", agent, workflow
 
     def _publish(self) -> tuple[Any, ...]:
         return "publish", self._pick(*POLICIES)

@@ -131,6 +131,7 @@ def build_bundle(policy: Policy) -> Bundle:
         {"id": "never", "match": {"topics": ["job.never.*"]}, "decision": "deny"},
         {"id": "twice", "match": {"topics": ["job.free.once"], "done_before": True}, "decision": "require_approval"},
         {"id": "free", "match": {"topics": ["job.free.*"]}, "decision": policy.free},
+        {"id": "workflows", "match": {"topics": ["job.workflow.*"]}, "decision": policy.free},
         {"id": "probe", "match": {"topics": ["job.probe.*"]}, "decision": "allow"},
     ]
     # For a worker's tool and for a written file, the gate keeps entries by conversation, which must expire.

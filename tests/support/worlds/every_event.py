@@ -165,6 +165,11 @@ def build_worlds() -> list[World]:
     flow.begin("r1", payload={"order": "B-1"})
     flow.send_run_command("r1", "pause")
     flow.send_run_command("r1", "cancel")
+    flow.begin("r2")
+    flow.work("r2", "analyze", {"amount": 45, "prior_refunds": 0})
+    flow.work("r2", "process", {})
+    flow.submit("j1", "job.workflow.customer-refund")
+    flow.decide("j1", "approve")
 
     twice = World(payments(TWICE))
     pay(twice, "j1")
