@@ -22,6 +22,8 @@ nav:
   - Guides:
       - Write and publish policies: docs/guides/policies.md
       - Judge commands, SQL and recipients: docs/guides/commands-and-targets.md
+      - Look up facts in your own records: docs/guides/lookups.md
+      - Review a message before it is sent: docs/guides/outbound.md
       - Remember approvals with permits: docs/guides/permits.md
       - Keep an agent's users separate: docs/guides/end-users.md
       - Write a workflow: docs/guides/workflows.md

@@ -14,6 +14,7 @@ from typing import Annotated
 import msgspec
 
 from sluicegate.schemas.approval_events import IdenticalCall
+from sluicegate.schemas.lookup_events import Lookup
 from sluicegate.schemas.records import AgentId, Ancestor, Event, FreedOutcome, JobId, Level, Parents
 
 CallHash = Annotated[str, "the `call_hash` that the job would have if the earlier agent had submitted it"]
@@ -70,7 +71,7 @@ class FreedJob(msgspec.Struct, kw_only=True):
 
 
 class RelayEvent(Event, kw_only=True):
-    """A message about a job or a run for the state of another key. It has one of its last four fields."""
+    """A message about a job or a run for the state of another key. It has one of its last five fields."""
 
     job_id: Annotated[JobId, "id of the job that was handed on; empty for a run"]
     agent_id: AgentId
@@ -80,11 +81,12 @@ class RelayEvent(Event, kw_only=True):
     answer: ChainAnswer | None = None
     denial: DenialChange | None = None
     freed: FreedJob | None = None
+    scan: Annotated[Lookup | None, "from output review: a question that the gate passes on to a scanner"] = None
 
 
 class Relay(RelayEvent, kw_only=True):
-    """The desk is asked to pass on a message about work that was handed on."""
+    """The desk is asked to pass on a message about work that was handed on, or a question for a scanner."""
 
 
 class Relayed(RelayEvent, kw_only=True):
-    """The desk passes on a message about work that was handed on."""
+    """The desk passes on a message about work that was handed on, or a question for a scanner."""

@@ -28,6 +28,7 @@ from sluicegate.schemas.records import (
     Context,
     ControlOffset,
     CorrelationId,
+    CustomerTag,
     DecisionKind,
     EarlierAgentIds,
     EarlierAgents,
@@ -272,6 +273,7 @@ class Granted(SubmissionEvent, kw_only=True):
     runner_id: Annotated[
         str | None, "the intent's `runner_id`; the attempt starts with this event if it is appended in time"
     ] = None
+    customer_tag: CustomerTag = ""
     is_corrected: Annotated[bool, "whether reviewers have edited the job or tightened its constraints"] = False
     may_be_audited: Annotated[bool, "whether the job takes part in the draw for audits when it ends"] = False
     after_lost_attempt: Annotated[bool, "whether an earlier attempt was lost, and so may have run"] = False

@@ -92,6 +92,11 @@ def open_texts(keys: Keyring, sealed: Sealed | None) -> dict[str, Any]:
     return texts
 
 
+def get_lookup_key(keys: Keyring, job_key_id: str) -> bytes:
+    """Return the key of a job's looked-up texts; empty if the job is not encrypted. Raises as `Keyring.leaf`."""
+    return keys.leaf(to_lookup_key_id(job_key_id)) if job_key_id else b""
+
+
 def list_recipient_values(recipient: Any) -> tuple[str, ...]:
     """Return the values in a lookup's `recipient`, at any depth.
 

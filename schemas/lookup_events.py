@@ -27,9 +27,9 @@ from sluicegate.schemas.records import (
     JudgedTags,
     LookedUpTexts,
     OnBehalfOf,
-    Payload,
     Pool,
     ReadingEvent,
+    Sealed,
     Share,
     SubmissionSeq,
     Tenant,
@@ -83,7 +83,8 @@ class Lookup(Event, kw_only=True):
     tenant: Tenant
     topic: JobTopic
     pool: Pool
-    payload: Payload
+    payload: Annotated[Sealed, "the job's payload, or its unreviewed output if there is an `output_hash`; encrypted"]
+    output_hash: Annotated[str, "for a scanner of results: SHA-256 in hex of the salt and the output; else empty"] = ""
     risk_tags: Annotated[list[str], "risk tags as submitted; part of the job's hash"] = []
     judged_tags: JudgedTags = []
     job_hash: JobHash

@@ -58,9 +58,13 @@ def list_fields(document: Any, paths: Iterable[str]) -> list[Field]:
 
 def collect_texts(fields: Iterable[Field]) -> dict[str, str]:
     """Return every string in these fields, by the name of its place."""
-    return {
-        name.removeprefix("."): text for field in fields for name, text in _iter_texts(field.name_inner(), field.value)
-    }
+    return {name: text.value for name, text in locate_texts(fields).items()}
+
+
+def locate_texts(fields: Iterable[Field]) -> dict[str, Field]:
+    """As `collect_texts`, with the steps that lead to each string. A document that is one string has the name `$`."""
+    found = (pair for field in fields for pair in _iter_texts(field.name_inner(), field))
+    return {name.removeprefix(".") or "$": text for name, text in found}
 
 
 def _name_step(step: str | int, position: int) -> str:
@@ -84,10 +88,11 @@ def _walk(value: Any, steps: Steps, path: Steps) -> Iterator[Field]:
         yield Field(path, value)
 
 
-def _iter_texts(name: str, value: Any) -> Iterator[tuple[str, str]]:
+def _iter_texts(name: str, field: Field) -> Iterator[tuple[str, Field]]:
+    value = field.value
     if isinstance(value, str):
-        yield name, value
+        yield name, field
     elif isinstance(value, dict | list):
         steps: Iterable[Any] = value if isinstance(value, dict) else range(len(value))
         for position, step in enumerate(steps):
-            yield from _iter_texts(name + _name_step(step, position), value[step])
+            yield from _iter_texts(name + _name_step(step, position), Field((*field.steps, step), value[step]))

@@ -455,7 +455,7 @@ class ScannerEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_pool(self) -> Self:
-        if self.pool == AGENT_POOL:
+        if self.pool in (AGENT_POOL, WORKFLOW_POOL):
             raise InvalidValue("a scanner needs a worker", "name a pool of workers, or remove `pool`")
         return self
 
@@ -504,6 +504,13 @@ class ActionEntry(StrictModel):
     """The payload paths whose text leaves the company. The output policy reviews them before the job is granted."""
     scanners: Annotated[list[ScannerEntry], Field(max_length=SCANNERS_MAX)] = []
     """Functions of yours that also read the `outbound` text."""
+    result_scanners: Annotated[list[ScannerEntry], Field(max_length=SCANNERS_MAX)] = []
+    """Functions of yours that read the job's output before output review releases it."""
+    customer_keys: list[Name] = []
+    """The keys in the job's output that say whose record an object is, such as `account` or `customer.id`.
+
+    An output with a record of anybody but the job's authenticated user or looked-up `customer` is held for a person.
+    """
     reversible: bool | None = None
     """Whether the action can be undone. `false` makes its approval requests high-risk by default."""
     audience: Literal["customer", "internal", "agent"] | None = None
@@ -592,8 +599,8 @@ class ActionEntry(StrictModel):
 
     @model_validator(mode="after")
     def _check_lookup(self) -> Self:
-        if self.lookup_by == AGENT_POOL:
-            raise InvalidValue(f"`{AGENT_POOL}` is not a pool of workers", f"write `lookup_by: {BY_APPLICATION}`")
+        if self.lookup_by in (AGENT_POOL, WORKFLOW_POOL):
+            raise InvalidValue(f"`{self.lookup_by}` is not a pool of workers", f"name one, or write `{BY_APPLICATION}`")
         return self
 
     @property
@@ -608,8 +615,9 @@ class ActionEntry(StrictModel):
     @property
     def pools(self) -> set[str]:
         """The pools that the entry names for its jobs, its lookup and its scanners."""
+        scanner_pools = (scanner.pool for scanner in (*self.scanners, *self.result_scanners))
         lookup_pool = AGENT_POOL if self.lookup_by == BY_APPLICATION else self.lookup_by
-        return {pool for pool in (self.effective_pool, lookup_pool, *(one.pool for one in self.scanners)) if pool}
+        return {pool for pool in (self.effective_pool, lookup_pool, *scanner_pools) if pool}
 
     @model_validator(mode="after")
     def _check_stakes(self) -> Self:

@@ -39,6 +39,8 @@ REASONS: Final[Mapping[str, str]] = {
     "phone": "PII detected",
     "ip": "PII detected",
     FOREIGN_TENANT: "Identifier of another tenant",
+    "foreign_customer": "Record of another customer",
+    "unscanned": "A scanner has not answered",
     "promise": "Promise to a customer",
     "legal_threat": "Legal threat",
     "vip": "Important customer",

@@ -27,8 +27,6 @@ from sluicegate.schemas.text_fields import Field, collect_texts, list_fields
 
 ALWAYS_FOUND: Final = frozenset({"card", "cvv", "ssn", "national_id", "passport", "credential"})
 """The classes that no rule can allow in an outbound text."""
-UNSCANNED: Final = "unscanned"
-"""The class of the finding that stands for a scanner which has not answered."""
 REDACTION_MARK: Final = "redaction_mark"
 INTERNAL_FIELD: Final = "internal_field"
 """The class for a field that the output policy would remove."""

@@ -22,8 +22,10 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceKind
+from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceKind, OutputActionKind
 from sluicegate.policies.output.binary import detect_media_type
+from sluicegate.policies.output.customers import FOREIGN_CUSTOMER, Customer, find_foreign_records
+from sluicegate.policies.output.known_values import is_known_value
 from sluicegate.policies.output.marks import list_contexts
 from sluicegate.policies.output.policy import CompiledRule, OutputPolicy
 from sluicegate.policies.output.redaction import HELD, REDACTED, REMOVED, REPLACED, EditableDocument, Span
@@ -32,9 +34,10 @@ from sluicegate.policies.output.unnamed_passwords import build_word_cache
 from sluicegate.policies.parsing.json_paths import ROOT, JsonPath, format_json_path, iter_strings, normalize_key
 from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.schemas.errors import BadPayload
+from sluicegate.schemas.paths import read_path
 from sluicegate.schemas.payload import parse_strict
-from sluicegate.schemas.records import RedactionDetail, SafetyDecision
-from sluicegate.schemas.text_fields import FIELD_NAME
+from sluicegate.schemas.records import RedactionDetail, SafetyDecision, TextFinding
+from sluicegate.schemas.text_fields import FIELD_NAME, Field, locate_texts
 
 FIELDS_MAX: Final = 1_000
 """How many fields may be redacted; an output with more is quarantined."""
@@ -48,6 +51,8 @@ UNREAD: Final = "unread"
 """The rule that holds an output or a payload that could not be read."""
 UNREAD_CLASS: Final = "unread content"
 """No policy can define this class, because its name has a space."""
+UNSCANNED: Final = "unscanned"
+"""The class of the finding that stands for a scanner which has not answered."""
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
 _TYPES: Final[Mapping[type, str]] = {
@@ -94,6 +99,22 @@ UNREAD_REVIEW: Final = Review(
 """Takes the place of a review that could not be made. Its class stays, even if a breach replaces its rule."""
 
 
+class Background(msgspec.Struct, frozen=True):
+    """What a review knows besides the output and its rule.
+
+    ``contacts`` are the company's own contact details, which are no findings. ``scanned`` has what scanners have found.
+    A record whose ``customer_keys`` name anybody but ``customer`` holds the output.
+    """
+
+    contacts: Sequence[str] = ()
+    scanned: Sequence[TextFinding] = ()
+    customer_keys: Sequence[str] = ()
+    customer: Customer = Customer()
+
+
+NO_BACKGROUND: Final = Background()
+
+
 class _Unreviewable(Exception):
     """The output cannot be scanned, so nothing of it is returned. The text is the reason."""
 
@@ -115,6 +136,7 @@ def review(
     tenant: str | None,
     policy: OutputPolicy,
     is_quotation: bool = False,
+    background: Background = NO_BACKGROUND,
 ) -> Review:
     """Review an output, given as the JSON that a worker returned.
 
@@ -125,24 +147,40 @@ def review(
     Never raises because of ``content``: a failed review gives a quarantine.
     """
     keeps_call_tokens = audience == "agent" and not is_quotation
-    return _review_by_rule(content, policy.find_rule(topic, audience), tenant, policy, keeps_call_tokens)
+    return _review_by_rule(content, policy.find_rule(topic, audience), tenant, policy, keeps_call_tokens, background)
 
 
-def review_step_output(content: bytes, *, topic: str, tenant: str | None, policy: OutputPolicy) -> Review:
+def review_step_output(
+    content: bytes, *, topic: str, tenant: str | None, policy: OutputPolicy, background: Background = NO_BACKGROUND
+) -> Review:
     """Review an output that only the later steps of a workflow read. It is allowed or held, but never redacted.
 
     The arguments are those of `review`. Like a model, a step keeps the tokens that its next call needs.
     """
-    return _review_by_rule(content, policy.find_step_rule(topic), tenant, policy, keeps_call_tokens=True)
+    return _review_by_rule(
+        content, policy.find_step_rule(topic), tenant, policy, keeps_call_tokens=True, background=background
+    )
 
 
 def _review_by_rule(
-    content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy, keeps_call_tokens: bool
+    content: bytes,
+    rule: CompiledRule,
+    tenant: str | None,
+    policy: OutputPolicy,
+    keeps_call_tokens: bool,
+    background: Background,
 ) -> Review:
+    if background.scanned or background.customer_keys:
+        # The output of a workflow's step is never redacted, so there a class that no rule names holds it.
+        unnamed: OutputActionKind = "redact" if rule.default_action == "redact" else "quarantine"
+        actions = {**{finding.kind: unnamed for finding in background.scanned}, **rule.actions}
+        rule = msgspec.structs.replace(
+            rule, actions={**actions, FOREIGN_CUSTOMER: "quarantine", UNSCANNED: "quarantine"}
+        )
     if tenant == DEFAULT_TENANT:
         tenant = None
     try:
-        return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens).review()
+        return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens, background).review()
     except _Unreviewable as unreviewable:
         return _build_quarantine(rule, str(unreviewable))
     except MemoryError:
@@ -183,8 +221,15 @@ class _OutputReviewer:
     """The review of one output."""
 
     def __init__(
-        self, content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy, keeps_call_tokens: bool
+        self,
+        content: bytes,
+        rule: CompiledRule,
+        tenant: str | None,
+        policy: OutputPolicy,
+        keeps_call_tokens: bool,
+        background: Background,
     ) -> None:
+        self.background = background
         self.content = content
         self.rule = rule
         self.tenant = tenant
@@ -213,20 +258,22 @@ class _OutputReviewer:
             editable = editable or EditableDocument(self.content)
             self._get_field_action(path).hold_reasons[f"A part of type {type_pattern}"] = None
             editable.replace(path, None)
-        foreign_tenant_findings = [
+        # These findings are about the original document, so they count only in the first pass.
+        first_findings = [
             finding
-            for finding in walker.foreign_tenant_findings
+            for finding in (*walker.foreign_tenant_findings, *self._find_from_background(original))
             if finding.path not in self.fields and not self._is_inside_removed(finding.path)
         ]
         for _ in range(PASSES_MAX):
             document = original if editable is None else editable.document
-            violations = self._find_violations(document, foreign_tenant_findings)
+            violations = self._find_violations(document, first_findings)
             if not violations:
                 break
             editable = editable or EditableDocument(self.content)
-            for path, findings in violations.items():
-                self._redact_field(editable, path, findings)
-            foreign_tenant_findings = []
+            # Inner fields come first, because a foreign record is replaced with all that is in it.
+            for path in sorted(violations, key=len, reverse=True):
+                self._redact_field(editable, path, violations[path])
+            first_findings = []
         else:
             raise _Unreviewable(NOT_CLEAN)
         if editable is None:
@@ -240,6 +287,31 @@ class _OutputReviewer:
             raise _Unreviewable(NOT_CLEAN)
         outcome = self._build_review(self._list_fields(original), redacted_json)
         return msgspec.structs.replace(outcome, mark_contexts=list_contexts(original, reparsed))
+
+    def _find_from_background(self, document: Any) -> Iterator[Finding]:
+        """Yield the records of other customers, and the findings of scanners."""
+        background = self.background
+        if background.customer_keys:
+            for path in find_foreign_records(document, background.customer_keys, background.customer):
+                yield Finding(path, False, FOREIGN_CUSTOMER, FOREIGN_CUSTOMER, None, None)
+        texts = locate_texts([Field((), document)]) if background.scanned else {}
+        for found in background.scanned:
+            if (text := texts.get(found.field)) is not None:
+                is_inside = found.end is not None and found.end <= len(text.value)
+                span = (found.start, found.end) if is_inside else (None, None)
+                yield Finding(text.steps, False, found.scanner, found.kind, *span)
+                continue
+            self.classes.add(found.kind)
+            if self.rule.get_action(found.kind) != "allow":  # it names no text, so nothing can be redacted
+                reason = f"{self.policy.get_reason(found.kind)} ({found.scanner})"
+                self.rule = msgspec.structs.replace(self.rule, quarantine=self.rule.quarantine or reason)
+
+    def _is_contact(self, document: Any, finding: Finding) -> bool:
+        """Return whether a finding is merely one of the company's own contact details."""
+        text = read_path(document, finding.path) if self.background.contacts and not finding.in_key else None
+        return isinstance(text, str) and is_known_value(
+            finding.klass, text[finding.start : finding.end], self.background.contacts
+        )
 
     def _find_quarantined_parts(self, document: Any) -> Iterator[tuple[JsonPath, str]]:
         """Yield the path of each binary part whose media type the rule quarantines, and the pattern that matched."""
@@ -282,7 +354,7 @@ class _OutputReviewer:
 
     # --- scanning
 
-    def _find_violations(self, document: Any, foreign_tenant_findings: list[Finding]) -> dict[JsonPath, list[Finding]]:
+    def _find_violations(self, document: Any, further: list[Finding]) -> dict[JsonPath, list[Finding]]:
         """Return the findings that are not allowed, by path. Raises `_Unreviewable` if the scan hits a limit."""
         allowed = frozenset(klass for klass, action in self.rule.actions.items() if action == "allow")
         result = scan(
@@ -296,9 +368,11 @@ class _OutputReviewer:
         if result.exceeded is not None:
             raise _Unreviewable(f"Cannot be scanned: {result.exceeded}")
         violations: dict[JsonPath, list[Finding]] = {}
-        for finding in (*result.findings, *foreign_tenant_findings):
+        for finding in (*result.findings, *further):
             if self.tenant is not None and self.policy.owners.get(finding.detector) == self.tenant:
                 continue  # an identifier of the job's own tenant
+            if self._is_contact(document, finding):
+                continue
             self.classes.add(finding.klass)
             if finding.in_key:
                 self.sensitive_keys.add(finding.path)

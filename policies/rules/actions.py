@@ -23,11 +23,11 @@ import msgspec
 import rfc8785
 
 from sluicegate.policies.documents.calls import ADAPTER, EffectEntry, TargetEntry
-from sluicegate.policies.documents.models import ActionEntry, ActionsDocument
+from sluicegate.policies.documents.models import ActionEntry, ActionsDocument, ScannerEntry
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.policies.parsing.titles import TitleTemplate
 from sluicegate.policies.rules.declared import DeclaredFact, TextFact, compile_fact
-from sluicegate.policies.rules.lookups import LOOKUP_TIMEOUT_SEC, LookupTerms, Scanner
+from sluicegate.policies.rules.lookups import CUSTOMER, LOOKUP_TIMEOUT_SEC, LookupTerms, Scanner
 from sluicegate.policies.rules.payload_schema import PayloadSchema
 from sluicegate.policies.rules.windows import COUNT
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
@@ -67,6 +67,8 @@ class Action(msgspec.Struct, frozen=True):
     outbound: tuple[str, ...] = ()
     scanners: tuple[Scanner, ...] = ()
     """The scanners of the outbound text."""
+    result_scanners: tuple[Scanner, ...] = ()
+    customer_keys: tuple[str, ...] = ()
     effects: tuple[tuple[PathSteps, EffectEntry], ...] = ()
     targets: tuple[tuple[PathSteps, TargetEntry], ...] = ()
     known_targets: tuple[str, ...] = ()
@@ -105,6 +107,11 @@ class Action(msgspec.Struct, frozen=True):
     def needs_answers(self) -> bool:
         """Whether its jobs wait for a lookup or a scanner before they are judged."""
         return self.lookup is not None or bool(self.scanners)
+
+    @property
+    def names_customer(self) -> bool:
+        """Whether its lookup returns the customer whose records its output may have."""
+        return bool(self.customer_keys) and self.lookup is not None and CUSTOMER in self.lookup.kinds
 
     def is_looked_up(self, fact: str) -> bool:
         """Return whether a fact comes from its lookup, or follows from a fact that does."""
@@ -177,7 +184,7 @@ class Actions:
             # An entry for `job.*` must not hand a workflow to a worker or to the agent, or let it run twice. A run that
             # fails is not the agent's error: its steps count by themselves.
             action = msgspec.structs.replace(
-                action, pool=WORKFLOW_POOL, retry_safe=False, failures_count=False, workspace=None, tool_definition=None
+                action, retry_safe=False, failures_count=False, workspace=None, tool_definition=None
             )
         return put_in_cache(self._cache, topic, action, ACTION_CACHE_SIZE)
 
@@ -209,6 +216,8 @@ class Actions:
         target = _get_first_value(matching, "target")
         workspace = _get_first_value(matching, "workspace")
         pool = _get_first_value(matching, "effective_pool") or DEFAULT_POOL
+        if topic in self._workflow_topics:
+            pool = WORKFLOW_POOL
         tags = {tag for entry in matching for tag in entry.risk_tags}
         failures_count = _get_first_value(matching, "failures_count")
         is_observed = self._are_observed(topic)
@@ -217,7 +226,9 @@ class Actions:
         return Action(
             lookup=_compile_lookup(matching, pool),
             outbound=outbound,
-            scanners=_compile_scanners(matching, pool) if outbound else (),
+            scanners=_compile_scanners([entry.scanners for entry in matching if outbound], pool),
+            result_scanners=_compile_scanners([entry.result_scanners for entry in matching], pool),
+            customer_keys=tuple(sorted({key for entry in matching for key in entry.customer_keys})),
             risk_tags=tuple(sorted(tags)),
             failures_count=not (only_reads or is_observed) if failures_count is None else failures_count,
             only_reads=only_reads,
@@ -265,8 +276,8 @@ def _compile_lookup(entries: Sequence[ActionEntry], job_pool: str) -> LookupTerm
     return LookupTerms(dict(sorted(kinds.items())), AGENT_POOL if pool == BY_APPLICATION else pool, timeout_sec)
 
 
-def _compile_scanners(entries: Sequence[ActionEntry], job_pool: str) -> tuple[Scanner, ...]:
-    by_name = {scanner.name: scanner for entry in reversed(entries) for scanner in entry.scanners}
+def _compile_scanners(lists: Sequence[Sequence[ScannerEntry]], job_pool: str) -> tuple[Scanner, ...]:
+    by_name = {scanner.name: scanner for scanners in reversed(lists) for scanner in scanners}
     return tuple(
         Scanner(name, scanner.pool or _choose_worker_pool(job_pool), scanner.timeout_sec)
         for name, scanner in sorted(by_name.items())

@@ -46,6 +46,8 @@ class LookedUp(NamedTuple):
     has_failed: bool = False
     recipient: tuple[str, ...] = ()
     findings: tuple[TextFinding, ...] = ()
+    customer_tag: str = ""
+    """The keyed hash of the text fact `customer`, if output review needs it."""
 
 
 class Scanner(msgspec.Struct, frozen=True):

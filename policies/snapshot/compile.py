@@ -45,7 +45,7 @@ from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import TicketSystemEntry, WebHostEntry
 from sluicegate.policies.documents.output import MESSAGE_TAG
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
-from sluicegate.policies.output.review import UNREAD, Review, review, review_step_output
+from sluicegate.policies.output.review import NO_BACKGROUND, UNREAD, Background, Review, review, review_step_output
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.parsing.work import uncounted
@@ -455,14 +455,19 @@ class CompiledPolicy:
             listed = TargetList(entry for name in names for entry in self._lists[name])
         return put_in_cache(self._target_lists, names, listed, RULE_CACHE_SIZE)
 
-    def review_output(self, content: bytes, topic: str, tenant: str) -> Review:
+    def review_output(self, content: bytes, topic: str, tenant: str, background: Background = NO_BACKGROUND) -> Review:
         """Review the JSON output of a job as if review were enforced. Raises nothing."""
         audience = parse_audience(self.get_action(topic).audience)
-        return review(content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy)
+        background = msgspec.structs.replace(background, contacts=self.contacts)
+        return review(
+            content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy, background=background
+        )
 
-    def review_step_output(self, content: bytes, topic: str, tenant: str) -> Review:
+    def review_step_output(
+        self, content: bytes, topic: str, tenant: str, background: Background = NO_BACKGROUND
+    ) -> Review:
         """Review the JSON output of a workflow's step, which no agent reads. Raises nothing."""
-        return review_step_output(content, topic=topic, tenant=tenant, policy=self.output_policy)
+        return review_step_output(content, topic=topic, tenant=tenant, policy=self.output_policy, background=background)
 
     def review_quotation(self, value: Any, topic: str = "") -> Review:
         """Review a JSON value from an agent that a report, a permit or a policy file is about to quote."""

@@ -43,6 +43,7 @@ from sluicegate.schemas.events import (
     TimerRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, NOT_A_PERSON, derive_id
+from sluicegate.schemas.key_ids import to_job_key_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.records import Reading
 from sluicegate.schemas.versions import LOGIC_VERSION
@@ -642,7 +643,7 @@ class ProcessorStep:
             signature = sign_record(signer, physical_topic, event_id, ctx.at_ms, key_bytes, value)
             headers += tuple(pair for pair in signature if pair[0] != RECORD_ID)
             if isinstance(event, Grant | Lookup) and event.payload.key_id and event.pool != AGENT_POOL:
-                voucher = make_voucher(ctx.control.hash_key, event.pool, event.payload.key_id)
+                voucher = make_voucher(ctx.control.hash_key, event.pool, to_job_key_id(event.payload.key_id))
                 headers += ((VOUCHER_HEADER, voucher.encode()),)
         return OutputRecord(topic, key_bytes, value, headers)
 

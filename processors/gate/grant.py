@@ -126,6 +126,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         queue=None if job.judged.terms is None else job.judged.terms.queue,
         ancestors=[*job.chain.ancestors],
         title=job.judged.title,
+        customer_tag=job.judged.customer_tag,
         runner_id=runner_id,
         after_lost_attempt=job.attempt.lost,
         is_corrected=job.approval.is_tightened or bool(job.approval.edits),

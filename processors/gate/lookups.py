@@ -18,10 +18,12 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from sluicegate.policies.output.outbound import UNSCANNED
+from sluicegate.policies.output.customers import tag_customer
+from sluicegate.policies.output.review import UNSCANNED
 from sluicegate.policies.rules.evaluate import Judgement, Subject
 from sluicegate.policies.rules.facts import LOOKUP_FAILED
-from sluicegate.policies.rules.lookups import LookedUp
+from sluicegate.policies.rules.lookups import CUSTOMER, LookedUp
+from sluicegate.processors.base.lookups import FIRST_WAIT_MS, UNWRITABLE_POOL, may_answer_for
 from sluicegate.processors.gate import trust
 from sluicegate.processors.gate.conversation_jobs import list_earlier_jobs
 from sluicegate.processors.gate.cross_agent import assume_no_other_jobs
@@ -52,16 +54,9 @@ from sluicegate.schemas.events import (
     WantedFact,
 )
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
-from sluicegate.schemas.lookup_answers import check_answer, list_recipient_values, open_texts
+from sluicegate.schemas.lookup_answers import check_answer, get_lookup_key, list_recipient_values, open_texts
 from sluicegate.streams.contract.topics import GRANTS_PREFIX
-from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, parse_principal
 
-FIRST_WAIT_MS: Final = 1_000
-"""A lookup's own time begins when a first timer of this length has fired.
-
-A step's time is that of its input. After an outage of the gate, a deadline counted from it would be over before the
-question is even written, and every job of the backlog would go to people.
-"""
 FUNCTION_CONSTRAINTS: Final = ("network_allowlist", "max_runtime_sec")
 """The constraints of a job that also limit its lookup."""
 
@@ -126,6 +121,15 @@ def _choose_key(question: Lookup) -> str:
 def _can_write(ctx: GateContext, question: Lookup) -> bool:
     size_bytes = estimate_record_bytes(ctx, _choose_key(question), question)
     return ctx.control.can_write(GRANTS_PREFIX + question.pool, size_bytes)
+
+
+def forward_scan(ctx: GateContext, question: Lookup) -> None:
+    """Pass the question of output review on to a scanner's pool."""
+    if _can_write(ctx, question):
+        ctx.note("scan", f"to pool `{question.pool}`", question.job_id, ctx.key)
+        ctx.send(GRANTS_PREFIX + question.pool, _choose_key(question), question, question.lookup_id)
+    else:
+        ctx.note(UNWRITABLE_POOL, question.pool, question.job_id, ctx.key)
 
 
 def _iter_questions(
@@ -217,16 +221,6 @@ def accept_answer(ctx: GateContext, event: LookupAnswer, job: JobEntry | None) -
     return True
 
 
-def may_answer_for(key_id: str, pool: str) -> bool:
-    """Return whether a pool's key may answer for this pool.
-
-    As with the reports about an attempt, a worker's key from the run folder counts for every pool, and the key of an
-    enrolled host only for its own. The agent API's key never counts for workers.
-    """
-    name = parse_principal(key_id)[1]
-    return name == pool or (MEMBER_SEPARATOR not in key_id and name != AGENT_POOL)
-
-
 def _refuse(ctx: GateContext, event: LookupAnswer, code: str, message: str) -> None:
     job_id = event.job_id if len(event.job_id) <= 200 else ""
     ctx.refuse(job_id=job_id, agent_id=ctx.key, subject="lookup", code=code, message=message, incident=code != "stale")
@@ -258,7 +252,15 @@ def add_answers(ctx: GateContext, content: Content, lookups: Lookups) -> Content
         return ERASED
     except SealingError:
         texts = None
-    return content._replace(looked_up=combine_answers(ctx, content.intent, lookups, texts))
+    looked_up = combine_answers(ctx, content.intent, lookups, texts)
+    action, customer = ctx.control.policy.get_action(content.intent.topic), looked_up.values.get(CUSTOMER)
+    if action.names_customer and isinstance(customer, str):
+        try:
+            key = get_lookup_key(ctx.control.keys, content.intent.payload.key_id)
+        except KeyErased:
+            return ERASED
+        looked_up = looked_up._replace(customer_tag=tag_customer(key, customer))
+    return content._replace(looked_up=looked_up)
 
 
 def combine_answers(ctx: GateContext, intent: Intent, lookups: Lookups, texts: Mapping[str, Any] | None) -> LookedUp:

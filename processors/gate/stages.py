@@ -169,7 +169,7 @@ def decide_on_reading(
 def keep_title_and_tags(ctx: GateContext, intent: Intent, job: JobEntry, reading: Reading) -> None:
     """Store in a job's entry what later steps need of its reading."""
     job.call_hash = job.call_hash or reading.call_hash
-    job.judged.title = reading.title
+    job.judged.title, job.judged.customer_tag = reading.title, reading.customer_tag
     job.judged.tags = sorted({*judged_tags(ctx, intent), *reading.tags})
 
 

@@ -238,6 +238,7 @@ class Judged(msgspec.Struct, kw_only=True, omit_defaults=True):
     terms: RequestSettings | None = None
     """Whom the job's rules ask. The same people decide whether it may repeat a lost attempt."""
     title: Sealed | None = None
+    customer_tag: str = ""
     is_only_observed: bool = False
     """Whether rules in observe mode would have held or denied the job, where the enforced rules did not."""
     action_hash: str = ""

@@ -415,11 +415,13 @@ def on_lookup_answer(ctx: GateContext, event: LookupAnswer) -> None:
 
 
 def on_relayed(ctx: GateContext, event: Relayed) -> None:
-    """Handle a message about work that this agent has handed on, or that was handed to it."""
+    """Handle a message about work that this agent has handed on, or that was handed to it, or a scan of its output."""
     if event.question is not None:
         earlier_agents.answer_question(ctx, event, event.question)
     elif event.answer is not None:
         _on_chain_answer(ctx, event.job_id, event.answer)
+    elif event.scan is not None:
+        lookups.forward_scan(ctx, event.scan)
     elif event.freed is not None:
         ctx.note("chain", f"a job of `{event.agent_id}` counts for a promotion", None, ctx.key)
         trust.count_freed_job(ctx, f"{event.agent_id}/{event.job_id}", event.freed)

@@ -17,16 +17,19 @@ from typing import Final
 
 import msgspec
 
+from sluicegate.policies.output.customers import Customer
 from sluicegate.policies.output.redaction import HELD
-from sluicegate.policies.output.review import UNREAD_REVIEW, Review
+from sluicegate.policies.output.review import UNREAD_REVIEW, Background, Review
 from sluicegate.policies.parsing.json_paths import ROOT
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
-from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext, is_in_doubt, is_step
+from sluicegate.processors.outputs.state import BREACH, Attempt, OutputsContext, get_own_action, is_in_doubt, is_step
+from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.errors import KeyErased, SealingError, Unread
 from sluicegate.schemas.events import Output, RedactionDetail, Sealed
 from sluicegate.schemas.ids import AGENT_POOL, derive_id
 from sluicegate.schemas.key_ids import parse_key_id, quarantine_key, to_release_key_id
+from sluicegate.schemas.lookup_answers import get_lookup_key
 from sluicegate.schemas.payload import NONE, SALT_BYTES, SUMMARY, hash_payload
 
 RELEASE_REDACTED: Final = "release_redacted"
@@ -53,6 +56,10 @@ class ReviewedOutput(msgspec.Struct, frozen=True):
 
 UNREADABLE: Final = ReviewedOutput(Review(decision="QUARANTINE", rule=PAYLOAD_ERASED, reason=ERASED_REASON))
 """An output whose key was erased before it was reviewed: the job ran, but nothing is released."""
+
+
+MALFORMED: Final = ReviewedOutput(Review(decision="QUARANTINE", rule="malformed", reason="the output is damaged"))
+_TOO_LARGE: Final = "The output is too large for its scanners and for the check of its customers"
 
 
 def review_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> ReviewedOutput | tuple[str, str]:
@@ -112,6 +119,8 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
             reason=api_review.reason,
             mark_contexts=tuple(api_review.mark_contexts),
         )
+        if (action := get_own_action(ctx, attempt)).result_scanners or action.customer_keys:
+            review = _hold(review, review.rule, _TOO_LARGE)
     if policy.is_review_observed(attempt.reviewed_as or attempt.topic, attempt.reader_id or event.agent_id):
         return Review(decision="ALLOW", rule=review.rule, document=content, classes=review.classes, observed=review)
     return review
@@ -120,7 +129,8 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
 def _review_within_budget(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt) -> Review:
     if is_in_doubt(ctx, event.job_id, attempt):
         return UNREAD_REVIEW
-    control, args = ctx.control, (content, attempt.reviewed_as or attempt.topic, ctx.control.tenant)
+    control, background = ctx.control, _describe_background(ctx, event, attempt)
+    args = content, attempt.reviewed_as or attempt.topic, control.tenant, background
     read = CompiledPolicy.review_step_output if is_step(event, attempt) else CompiledPolicy.review_output
     try:
         return control.read_within_budget(lambda: read(control.policy, *args), lambda: control.build_task(read, *args))
@@ -128,12 +138,24 @@ def _review_within_budget(ctx: OutputsContext, event: Output, content: bytes, at
         return UNREAD_REVIEW
 
 
+def _describe_background(ctx: OutputsContext, event: Output, attempt: Attempt) -> Background:
+    """Return what scanners have found, and whose records the output may have. Raises KeyErased."""
+    user = get_user(attempt)
+    key = get_lookup_key(ctx.control.keys, get_release_key_id(event.output)) if attempt.customer_tag else b""
+    customer = Customer(user.id if user.is_authenticated else None, attempt.customer_tag, key)
+    keys = get_own_action(ctx, attempt).customer_keys
+    return Background(scanned=attempt.scanned or (), customer_keys=keys, customer=customer)
+
+
 def hold_if_breached(review: Review, breached: list[str]) -> Review:
     """Turn a review into a quarantine if the attempt broke a constraint, whatever the output contains."""
     if not breached:
         return review
     names = ", ".join(f"`{name}`" for name in dict.fromkeys(breached))
-    reason = f"the attempt broke {names}"
+    return _hold(review, BREACH, f"the attempt broke {names}")
+
+
+def _hold(review: Review, rule: str, reason: str) -> Review:
     held_detail = RedactionDetail(field=ROOT, reason=reason, action=HELD)
     if review.decision == "QUARANTINE":
         details = (held_detail, *review.details)
@@ -144,7 +166,7 @@ def hold_if_breached(review: Review, breached: list[str]) -> Review:
     return msgspec.structs.replace(
         review,
         decision="QUARANTINE",
-        rule=BREACH,
+        rule=rule,
         details=details,
         document=None,
         redacted=redacted,

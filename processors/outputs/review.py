@@ -23,12 +23,14 @@ from sluicegate.processors.base.chains import build_chain
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED, get_decider
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.outputs.content_review import (
+    MALFORMED,
     RELEASE_REDACTED,
     ReviewedOutput,
     get_release_key_id,
     request_id,
     review_output,
 )
+from sluicegate.processors.outputs.scans import request_scans
 from sluicegate.processors.outputs.state import (
     DESTROY,
     Attempt,
@@ -115,7 +117,11 @@ def on_output(ctx: OutputsContext, event: Output, attempt: Attempt) -> None:
     if fault is not None:
         refuse(ctx, event, "malformed", fault)
         return
+    if request_scans(ctx, event, attempt):
+        return
     reviewed_output = review_output(ctx, event, attempt)
+    if isinstance(reviewed_output, tuple) and attempt.scanned is not None:
+        reviewed_output = MALFORMED  # the attempt has no lease any more that would end it
     if isinstance(reviewed_output, tuple):
         refuse(ctx, event, *reviewed_output)
     elif reviewed_output.raw is not None:
@@ -183,7 +189,7 @@ def _hold_output(ctx: OutputsContext, event: Output, attempt: Attempt, reviewed_
         mark_contexts=list(review.mark_contexts),
         parts=event.parts,
     )
-    attempt.phase = "held"
+    attempt.phase, attempt.scanned = "held", None
     untrack_lease(ctx, job_id)
     ctx.put(entry_name(job_id), attempt)
     ctx.put(_held_name(job_id), held)

@@ -4,7 +4,7 @@ Each job has one `Attempt` entry, for its latest grant. The attempt is in one of
 
     open      it is granted, but has not started
     started   a worker or the agent is running it
-    held      its output waits for reviewers
+    held      its output waits for scanners or reviewers
     ended     it has a result, or has ended without one
 
 A started attempt has a *lease*: a deadline that the worker's progress reports renew. If the lease expires, the worker
@@ -17,6 +17,7 @@ from typing import Final, Literal, TypedDict
 
 import msgspec
 
+from sluicegate.policies.rules.actions import Action
 from sluicegate.processors.base.context import ENTRY_RETENTION_MS, ProcessorState, StepContext
 from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
@@ -31,6 +32,7 @@ from sluicegate.schemas.events import (
     Sealed,
     Started,
     StopAnswered,
+    TextFinding,
 )
 from sluicegate.schemas.ids import WORKFLOW, WORKFLOW_POOL
 from sluicegate.schemas.records import Ancestor, UserSource
@@ -105,6 +107,9 @@ class Attempt(msgspec.Struct, kw_only=True):
     """For the output of a workflow run: the job topic whose rule and reviewers apply in place of those of ``topic``."""
     reader_id: str | None = None
     """For the output of a run without a job: the agent that has started the run."""
+    customer_tag: str = ""
+    scanned: list[TextFinding] | None = None
+    """What the scanners have found in its output. It is set only for the step that reviews the output."""
     overdue: bool = False
     """Whether the attempt has ended only because the agent's report is missing. A late report reopens it."""
     forget_at_ms: int = 0
@@ -169,6 +174,11 @@ def is_step(event: Output, attempt: Attempt) -> bool:
     return attempt.run_id is not None and event.agent_id.startswith(WORKFLOW) and attempt.pool != WORKFLOW_POOL
 
 
+def get_own_action(ctx: OutputsContext, attempt: Attempt) -> Action:
+    """Return the action whose scanners and `customer_keys` apply. A run without a job has none: its steps had them."""
+    return ctx.control.policy.get_action(attempt.topic) if attempt.reader_id is None else Action()
+
+
 def untrack_lease(ctx: OutputsContext, job_id: str) -> None:
     """Remove a job from those that share the lease timer."""
     ctx.state.leases = tuple(leased_id for leased_id in ctx.state.leases if leased_id != job_id)
@@ -177,7 +187,7 @@ def untrack_lease(ctx: OutputsContext, job_id: str) -> None:
 def end_attempt(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
     """End the attempt. Later events about it are late."""
     untrack_lease(ctx, job_id)
-    attempt.phase = "ended"
+    attempt.phase, attempt.scanned = "ended", None
     if not attempt.overdue:  # after a late report, the title may still be needed for a held output
         attempt.title = None
     attempt.forget_at_ms = ctx.at_ms + (LATE_REPORT_MS_MAX if attempt.overdue else ENTRY_RETENTION_MS)

@@ -23,7 +23,7 @@ import msgspec
 
 from sluicegate.processors.base.context import BUG_CODES, Handlers, Processor
 from sluicegate.processors.base.replies import forward_lost_attempt
-from sluicegate.processors.outputs import runs, untaken
+from sluicegate.processors.outputs import runs, scans, untaken
 from sluicegate.processors.outputs.review import on_output, on_resolution
 from sluicegate.processors.outputs.state import (
     BREACHES_MAX,
@@ -58,6 +58,7 @@ from sluicegate.schemas.events import (
     Granted,
     GrantRefused,
     Lapsed,
+    LookupAnswer,
     Output,
     Parked,
     Progressed,
@@ -189,6 +190,7 @@ def on_granted(ctx: OutputsContext, event: Granted) -> None:
         granted_under=event.control_offset,
         may_be_audited=event.may_be_audited,
         judged_tags=event.judged_tags,
+        customer_tag=event.customer_tag,
     )
     runner_id = None
     if event.pool == WORKFLOW_POOL:  # the workflow engine takes every grant, however late it reads it
@@ -245,6 +247,12 @@ def on_worker(ctx: OutputsContext, event: WorkerEvent) -> None:
     key_id = dict(ctx.record.headers).get(KEY_ID, b"").decode()
     pool = parse_principal(key_id)[1] if MEMBER_SEPARATOR in key_id else ""
     on_worker_event(ctx, event, ctx.record.timestamp_ms, pool)
+
+
+def on_scan_answer(ctx: OutputsContext, event: LookupAnswer) -> None:
+    """Store a scanner's findings, and review the output if it waits for no other scanner."""
+    if (scanned := scans.accept_answer(ctx, event)) is not None:
+        on_output(ctx, *scanned)
 
 
 def on_run_event(ctx: OutputsContext, event: RunOutput | Progressed) -> None:
@@ -530,6 +538,9 @@ def on_timer(ctx: OutputsContext, event: TimerFired) -> None:
         for job_id, grant_id in untaken.pop_due(ctx):
             _handle_deleted_grant(ctx, job_id, grant_id)
         _note_leases(ctx, None, 0)
+    elif kind == scans.TIMER:
+        if (scanned := scans.on_timer(ctx, rest, event)) is not None:
+            on_output(ctx, *scanned)
     elif kind == "parked":
         _handle_parked_timeout(ctx, rest)
     else:
@@ -675,6 +686,7 @@ HANDLERS: Final[Handlers[OutputsState]] = {
     **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS if kind is not RunOutput},
     (WORKFLOW_OUTPUTS, RunOutput): on_run_event,
     (WORKFLOW_OUTPUTS, Progressed): on_run_event,
+    (STARTS, LookupAnswer): on_scan_answer,
     (RESOLUTIONS, Resolution): on_resolution,
     (OUTPUTS_TIMERS, TimerFired): on_timer,
 }

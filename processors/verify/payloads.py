@@ -28,6 +28,7 @@ from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.processors.gate.probe_draws import PendingProbe
 from sluicegate.processors.gate.probes import Probe, build_probe
 from sluicegate.processors.gate.state import GateContext
+from sluicegate.processors.outputs import scans
 from sluicegate.processors.outputs.runs import to_job_event
 from sluicegate.processors.verify.draws import DRAW_TOPICS
 from sluicegate.processors.verify.overruled import OverruledControl
@@ -46,6 +47,7 @@ from sluicegate.schemas.events import (
     Event,
     Intent,
     KeysErased,
+    Noted,
     Output,
     PrivateFacts,
     ProbeDrawn,
@@ -252,6 +254,7 @@ class Replayer:
         self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
         """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
         self._run_outputs: DiskDict[str, RunOutput] = DiskDict(str, RunOutput)
+        self._scanned: DiskDict[tuple[str, str, str], Sealed] = DiskDict(tuple[str, str, str], Sealed)
         self._asked_hashes: DiskDict[tuple[str, int, str], str] = DiskDict(tuple[str, int, str], str)
 
     @cached_property
@@ -284,6 +287,8 @@ class Replayer:
             if isinstance(event, Result) and event.output is not None:
                 restored = msgspec.structs.replace(output, output=self._seal_as_worker(output, event.output))
                 candidates.append(self._codec.encode_like(source.value, restored))
+        if (scanned := self._find_scanned(output, group)) is not None:
+            candidates.append(self._codec.encode_like(source.value, msgspec.structs.replace(output, output=scanned)))
         if not candidates:
             dead_letter = self._dead_outputs.get(get_position(source))
             if dead_letter is not None:
@@ -294,6 +299,13 @@ class Replayer:
                 return msgspec.structs.replace(source, value=value, original_sha256=b"")
         self._removed[source.key, output.job_id] = None
         return source
+
+    def _find_scanned(self, output: Output, group: EventGroup) -> Sealed | None:
+        """Return the copy of an output in the question to its scanner, if it has waited for one."""
+        if not any(isinstance(event, Noted) and event.kind == scans.TIMER for _, event in group):
+            return None
+        self._build_index()
+        return self._scanned.get((output.agent_id, output.job_id, output.output_hash))
 
     def _seal_as_worker(self, output: Output, released: Sealed) -> Sealed:
         """Return the envelope that the worker has made of a released output, or ``released`` if a key is missing."""
@@ -323,6 +335,8 @@ class Replayer:
                 self._requests[event.request_id] = event
             elif isinstance(event, RunOutput) and record.topic == WORKFLOW_OUTPUTS:
                 self._run_outputs.setdefault(event.worker_id, event)
+            elif isinstance(event, Relay) and event.scan is not None:
+                self._scanned[event.agent_id, event.job_id, event.scan.output_hash] = event.scan.payload
             elif isinstance(event, Relay) and event.question is not None and record.topic == REQUESTS and event.job_id:
                 self._asked_hashes[event.agent_id, event.question.seq, event.to_key] = event.question.call_hash
         self._indexed = True

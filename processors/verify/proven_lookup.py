@@ -9,7 +9,8 @@ from __future__ import annotations
 
 from sluicegate.policies.rules.facts import LOOKUP_FAILED
 from sluicegate.policies.rules.lookups import LookedUp, LookupTerms
-from sluicegate.processors.gate.lookups import derive_lookup_id, may_answer_for, read_answer
+from sluicegate.processors.base.lookups import may_answer_for
+from sluicegate.processors.gate.lookups import derive_lookup_id, read_answer
 from sluicegate.processors.verify.proven_records import ProvenRecords
 from sluicegate.schemas import events as ev
 from sluicegate.streams.contract.engine import Record

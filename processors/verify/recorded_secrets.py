@@ -22,6 +22,7 @@ from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.snapshot.tasks import PolicyTask
 from sluicegate.processors.base.context import STEP_KILLED, STEP_KILLED_AGAIN
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.base.lookups import UNWRITABLE_POOL
 from sluicegate.processors.desk import eligibility, logins
 from sluicegate.processors.desk.state import DeskContext
 from sluicegate.processors.gate import probe_draws, read
@@ -189,6 +190,8 @@ class ReplayControl(Control):
         """
         pool = topic.removeprefix(GRANTS_PREFIX)
         is_unasked = any(isinstance(event, LookupAwaited) and pool in event.unwritable_pools for event in self._events)
+        notes = ((event.kind, event.detail) for event in self._events if isinstance(event, Noted))
+        is_unasked |= (UNWRITABLE_POOL, pool) in notes
         if not is_unasked and not any(isinstance(event, Closed) and event.by == BY_KAFKA for event in self._events):
             return True
         self.assumed.add("topic_missing")

@@ -25,7 +25,7 @@ from sluicegate.schemas.lookup_answers import (
     open_texts,
     validate_value,
 )
-from sluicegate.schemas.payload import job_hash, parse_strict
+from sluicegate.schemas.payload import hash_payload, job_hash, parse_strict
 from sluicegate.schemas.sealing import Keyring
 
 ERROR_CHARS_MAX: Final = 1_000
@@ -60,10 +60,14 @@ class _Finding(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def open_question(lookup: Lookup, keys: Keyring) -> Any:
-    """Return the payload that a question is about. Raises BadPayload if it is not the job's, and as `Keyring.open`."""
+    """Return the payload or output of a question. Raises BadPayload if it is not the job's, and as `Keyring.open`."""
     content, salt = keys.open(lookup.payload)
-    if job_hash(content, lookup.topic, lookup.agent_id, lookup.risk_tags, salt) != lookup.job_hash:
-        raise BadPayload("the payload does not match the job's hash")
+    if lookup.output_hash:
+        matches = hash_payload(content, salt) == lookup.output_hash
+    else:
+        matches = job_hash(content, lookup.topic, lookup.agent_id, lookup.risk_tags, salt) == lookup.job_hash
+    if not matches:
+        raise BadPayload("the content does not match its hash")
     return parse_strict(content)
 
 

@@ -1,6 +1,6 @@
 """Build the Kafka records with which a worker or the agent API reports about a grant and its attempt.
 
-`Output` goes to `job.outputs`, `LookupAnswer` to `job.intents`, and all other events to `job.starts`.
+`Output` goes to `job.outputs`, an answer for the gate to `job.intents`, and all other events to `job.starts`.
 Some typical sequences:
 
     the job succeeds              Started, Progressed (a heartbeat), ..., Output
@@ -239,7 +239,7 @@ class WorkerEvents:
     def build_lookup_answer(self, lookup: Lookup, answer: Answer, headers: Headers = ()) -> OutputRecord:
         """Build the record that answers the gate's question. Raises as `Keyring.seal`."""
         texts = None
-        if content := answer.encode_texts():
+        if not lookup.scanner and (content := answer.encode_texts()):
             # An application knows its own answer, and the agent API has only the keys that its agent may have.
             key_id = lookup.payload.key_id if lookup.pool == AGENT_POOL else to_lookup_key_id(lookup.payload.key_id)
             texts = self._keys.seal(content, os.urandom(SALT_BYTES), key_id, lookup.lookup_id)
@@ -256,4 +256,5 @@ class WorkerEvents:
             findings=[*answer.findings],
         )
         trace_headers = tuple(pair for pair in headers if pair[0] == "traceparent")
-        return self._build_record(INTENTS, lookup.agent_id, event, derive_id("answer", lookup.lookup_id), trace_headers)
+        topic = STARTS if lookup.output_hash else INTENTS  # output review reads the one, and the gate the other
+        return self._build_record(topic, lookup.agent_id, event, derive_id("answer", lookup.lookup_id), trace_headers)

@@ -192,12 +192,13 @@ class LookupRunner:
         try:
             prefetch_keys(self._keys, _list_key_ids(lookup))
             answer = self._answer(question)
-            if answer.texts.get("error"):  # the error may quote a record, so it is not written to this log
+            if error := answer.texts.get("error"):
                 name = f"scanner `{lookup.scanner}`" if lookup.scanner else "lookup"
-                _LOGGER.warning("job %s: its %s has failed, so a person is asked", lookup.job_id, name)
+                summary = error.partition(":")[0]  # the message of an exception may quote a customer's record
+                _LOGGER.warning("job %s: its %s has failed, so a person is asked: %s", lookup.job_id, name, summary)
             publish([self._events.build_lookup_answer(lookup, answer, question.record.headers)])
-        except SluicegateError as error:
-            _LOGGER.warning("job %s: cannot answer its lookup, so a person is asked: %s", lookup.job_id, error)
+        except SluicegateError as failure:
+            _LOGGER.warning("job %s: cannot answer its lookup, so a person is asked: %s", lookup.job_id, failure)
         finally:
             with self._lock:
                 del self._running[id(question)]
@@ -206,7 +207,6 @@ class LookupRunner:
         lookup = question.lookup
         index = self._handlers.find_function(lookup)
         if index is None:
-            _LOGGER.warning("%s", describe_missing_function(lookup))
             return fail(describe_missing_function(lookup))
         try:
             payload = open_question(lookup, self._keys)
@@ -228,4 +228,5 @@ def _measure(question: Question) -> int:
 
 
 def _list_key_ids(lookup: Lookup) -> list[str]:
-    return [lookup.payload.key_id, to_lookup_key_id(lookup.payload.key_id)]
+    key_id = lookup.payload.key_id
+    return [key_id] if lookup.scanner else [key_id, to_lookup_key_id(key_id)]

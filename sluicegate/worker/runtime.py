@@ -269,7 +269,7 @@ class Worker:
         """Register a function that adds findings to the review of a text. If it fails or is late, the text is held.
 
         Args:
-            name: The name by which actions list it under `scanners`.
+            name: The name by which actions list it under `scanners` or `result_scanners`.
 
         Returns:
             A decorator for a function, plain or `async`, that takes a `Call` and scans `Call.texts`. It returns a list

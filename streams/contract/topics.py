@@ -206,7 +206,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent",
         "worker api",
         "outputs",
-        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached",
+        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached LookupAnswer",
     ),
     _define_topic(OUTPUTS, "agent", "worker api", "outputs", "Output", retention_ms=30 * DAY_MS),
     _define_topic(

@@ -92,7 +92,8 @@ class LookupWorld(FinanceWorld, ErasureWorld):
 
     def answer(self, job_id: str, value: Any, scanner: str = "", signer: Signer = WORKERS, **changes: Any) -> None:
         event = replace(self.build_answer(job_id, value, scanner), **changes)
-        self.signed(signer, "job.intents", event.agent_id, event)
+        topic = "job.starts" if self.questions(job_id, scanner)[-1].output_hash else "job.intents"
+        self.signed(signer, topic, event.agent_id, event)
         self.run()
 
     def edit(self, job_id: str, person: str = "carl", **values: Any) -> None:
