@@ -14,7 +14,7 @@ unexport PYTHONDONTWRITEBYTECODE
 SHA256SUM = $(if $(shell sha256sum --version 2>/dev/null | grep GNU),sha256sum,shasum -a 256)
 
 .DEFAULT_GOAL := help
-.PHONY: docs help install install-dev demo play browser node test test-smoke test-all test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
+.PHONY: docs help install install-dev demo shop play browser node test test-smoke test-all test-core test-slow test-system test-adapters coverage test-page test-platform tools check bench campaign lock
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -56,6 +56,9 @@ $(DEV_STAMP): $(STAMP)
 
 demo: $(STAMP) ## the five patterns, a workflow, an attack and an audit, in a minute (DEMO_FLAGS=--all or --verbose)
 	@PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
+
+shop: $(DEV_STAMP) ## a LangChain support agent with a database and a mail server (SHOP_FLAGS=--decide-yourself)
+	@PYTHONPATH=examples $(BIN)/python -m shop $(SHOP_FLAGS)
 
 play: $(STAMP) ## the web UI with agents at work and requests that wait for you, until Ctrl-C
 	$(BIN)/python examples/play.py $(PLAY_FLAGS)
@@ -224,7 +227,7 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 reference: $(STAMP) ## generate the reference of commands, settings, policy keys and events from the code
 	$(BIN)/python scripts/generate_reference.py
 
-bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
+bench: $(DEV_STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures power-losses

@@ -6,15 +6,19 @@ import threading
 import time
 from typing import Any, Final
 
-from demo.output_scenes import SSN, show_redactions
+from demo.output_scenes import SSN
 from demo.runner import DemoRunner, require
 from sluicegate import Agent, Call, Session, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
+from sluicegate.clients.pending import Pending
 from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Command, Held, Intent, RequestOpened, Started
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS
 from sluicegate.streams.keys.logins import OPERATOR
 
 REFUND: Final = "job.support.refund"
+SEND: Final = "job.mail.send"
+VIPS: Final = {"Bea"}
+"""Stands for the customer records, which only the worker can read."""
 BROKEN_ORDER: Final = "o-7103"
 """An order that the payment service refuses every time."""
 READS_COUNT: Final = 60
@@ -36,15 +40,14 @@ def register_refund_handler(worker: Worker) -> None:
 
 
 def register_handlers(worker: Worker) -> None:
-    """Register the handlers of these scenes; the one that writes letters copies too much of the customer's record."""
+    """Register the handlers of these scenes, and the lookup that tells the gate who is a VIP."""
     register_refund_handler(worker)
 
-    @worker.handles("job.mail.write")
-    def write(call: Call) -> dict[str, Any]:
-        name = call.payload["customer"]["name"]
-        return {"text": f"Dear {name}, your parcel comes on Friday. We have you as {SSN}."}
+    @worker.lookup(SEND)
+    def look_up_customer(call: Call) -> dict[str, Any]:
+        return {"vip": call.payload["customer"]["name"] in VIPS}
 
-    @worker.handles("job.mail.send")
+    @worker.handles(SEND)
     def send(call: Call) -> dict[str, Any]:
         return {"sent_characters": len(call.payload["text"])}
 
@@ -156,25 +159,25 @@ def _show_command(demo: DemoRunner, command_id: str) -> int:
 
 
 def letters(demo: DemoRunner) -> None:
-    """The text of a letter is reviewed. A routine letter is sent, and one to an important customer waits."""
-    supporter = demo.agent("supporter")
-    ann, bea = ({"name": name, "vip": name == "Bea", "legal_threat": False} for name in ("Ann", "Bea"))
-    pending = supporter.submit("job.mail.write", {"customer": ann}, job_id="write-letter", confidence=0.9)
-    demo.show_decision("write-letter", "ALLOW")
-    show_redactions(demo, "write-letter")
-    text = demo.show_result(pending)["text"]
-    require(SSN not in text, "the letter comes back without the social security number")
+    """A routine letter is sent. One with personal data waits, and so does one to a customer who is on the VIP list."""
+    supporter, text = demo.agent("supporter"), "Your parcel comes on Friday."
 
-    # The gate would deny a call that contains a redaction marker, so the agent leaves that sentence out.
-    text = ". ".join(sentence for sentence in text.split(". ") if "[REDACTED]" not in sentence)
-    demo.screen.gap()
-    pending = supporter.submit("job.mail.send", {"customer": ann, "text": text}, job_id="send-letter", confidence=0.9)
+    def send(job_id: str, name: str, text: str) -> Pending:
+        return supporter.submit(SEND, {"customer": {"name": name}, "text": text}, job_id=job_id, confidence=0.9)
+
+    pending = send("send-letter", "Ann", text)
     demo.show_decision("send-letter", "ALLOW")
     demo.show_result(pending)
 
     demo.screen.gap()
-    pending = supporter.submit("job.mail.send", {"customer": bea, "text": text}, job_id="send-vip", confidence=0.9)
-    demo.show_decision("send-vip", "REQUIRE_APPROVAL")
+    send("send-ssn", "Ann", f"{text} We have you as {SSN}.")
+    demo.show_decision("send-ssn", "REQUIRE_APPROVAL")
+    demo.deny("mei", "send-ssn", "leave that number out")
+    demo.show_end("send-ssn", "denied")
+
+    demo.screen.gap()
+    pending = send("send-vip", "Bea", text)
+    demo.show_decision("send-vip", "REQUIRE_APPROVAL", note="the agent does not mention that she is a VIP")
     demo.approve("mei", "send-vip", "friendly enough")
     demo.show_result(pending)
 

@@ -293,6 +293,11 @@ class CompiledPolicy:
         tags = self.list_message_tags(topic).union(TAGS if action.reads_arguments else ())
         return tags | self.output_policy.phrase_classes if action.phrases else tags
 
+    @property
+    def tests_messages(self) -> bool:
+        """Whether the policy tests the incoming message of any topic."""
+        return bool(self._message_tags)
+
     def list_message_tags(self, topic: str) -> set[str]:
         """Return the tags for phrases in the incoming message that the policy tests on this topic."""
         return {

@@ -35,7 +35,8 @@ def conversation(
     Within a conversation, a reviewer's denial stands, and a call without an id of its own joins an identical call that
     is still open. Leaving the block does not end the conversation; `Client.end_conversation` does.
 
-    The gate uses the request only for actions with `request_from`, and the folders only with `workspace: adapter`.
+    The gate trusts the request only for actions with `request_from`, and the folders only with `workspace: adapter`.
+    A rule can always test the request for phrases, such as a legal threat, to make a decision stricter.
 
     Args:
         conversation_id: The id of the conversation, without blanks. Jobs have it as `correlation_id`.

@@ -47,9 +47,8 @@ class Catalogue:
         topics = [topic for entry in self._actions for topic in entry.topics]
         self._action_topics = list(dict.fromkeys([*topics, *sorted(self.policy.workflows.topics)]))
         self._measures_reviewers = bool(self.policy.desk.probes.rate or self.policy.desk.models)
-        self.reads_requests = self._measures_reviewers or any(
-            ADAPTER in (entry.request_from or ()) for entry in self._actions
-        )
+        trusts_adapter = any(ADAPTER in (entry.request_from or ()) for entry in self._actions)
+        self.reads_requests = self._measures_reviewers or trusts_adapter or self.policy.tests_messages
         """Whether any action uses the user's request as an adapter reports it."""
         rules = [rule for layer in bundle.layers.values() for rule in layer.document.rules]
         rule_topics = [topic for rule in rules for topic in rule.match.topics or ()]
@@ -75,6 +74,8 @@ class Catalogue:
 
     def keeps_request(self, topic: str) -> bool:
         """Return whether a job carries the user's request. Probes and models need it, even if no rule trusts it."""
+        if self.policy.list_message_tags(topic):
+            return True
         sources = self.policy.get_action(topic).request_from
         return ADAPTER in sources if sources else self._measures_reviewers
 
@@ -86,7 +87,9 @@ class Catalogue:
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
-        needs_whole_request = has_targets or self._measures_reviewers
+        tests_message = bool(self.policy.list_message_tags(topic))
+        needs_whole_request = has_targets or self._measures_reviewers or tests_message
+        needs_signed_request = tests_message or (needs_whole_request and action.request_from)
         if needs_whole_request:
             request = session.request
         elif action.only_reads:
@@ -99,7 +102,7 @@ class Catalogue:
         may_touch_files = any(entry.kind not in ("sql", "fetch_url") for _, entry in action.effects)
         return Session(
             request=request if self.keeps_request(topic) else "",
-            signed_request=session.signed_request if needs_whole_request and action.request_from else "",
+            signed_request=session.signed_request if needs_signed_request else "",
             workspace=session.workspace if has_paths else None,
             cwd=session.cwd if has_paths else None,
             hook_files=session.hook_files if may_touch_files else (),

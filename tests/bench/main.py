@@ -43,6 +43,7 @@ from tests.bench.figures import BenchResults
 from tests.bench.honest import alterations
 from tests.bench.judgement import shares
 from tests.bench.page import times as page
+from tests.bench.support_agent import lookup_time, replies, twelve_cases, writes
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -139,6 +140,10 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
     "passwords": lambda _, results, size: passwords.measure(results, count=100 if size.rounds > 1 else 1),
     "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),
+    "shop": lambda _, results, __: twelve_cases.measure(results),
+    "writes": lambda _, results, size: writes.measure(results, size.traces),
+    "replies": lambda _, results, size: replies.measure(results, size.traces),
+    "lookups": lambda _, results, size: lookup_time.measure(results, rounds=size.rounds, count=size.jobs // 8),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda cluster, results, size: page.measure(
         cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8

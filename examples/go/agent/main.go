@@ -76,7 +76,8 @@ func submit(c *protocol.Client, jobID, topic, payload string) (protocol.Event, e
 	if err != nil {
 		return protocol.Event{}, err
 	}
-	answer, err := c.Find("job.decisions", protocol.Patience, isAnswer, "Decision", "Held", "Repeated", "Refused")
+	answer, err := c.Find("job.decisions", protocol.Patience, isAnswer,
+		"Decision", "Held", "Compared", "LookupAwaited", "Repeated", "Refused")
 	if err != nil {
 		err = fmt.Errorf("%w; check that the gate runs, then run the same command again", err)
 	}

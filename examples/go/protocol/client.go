@@ -42,7 +42,7 @@ func FromCommandLine(flags *flag.FlagSet) (*Client, error) {
 	flags.StringVar(&c.login, "login", "", "the Kafka login, without the tenant's prefix")
 	flags.StringVar(&c.registry, "registry", "", "the schema registry's URL")
 	flags.StringVar(&c.keys, "keys", "", "the key service's URL")
-	signer := flags.String("signer", "", "agent/AGENT or person/NAME")
+	signer := flags.String("signer", "", "agent/AGENT, person/NAME or pool/POOL")
 	keyFile := flags.String("key-file", "", "the file with the signer's key")
 	err := flags.Parse(os.Args[1:])
 	if err != nil {
@@ -63,8 +63,9 @@ func Print(line Fields) error { return json.NewEncoder(os.Stdout).Encode(line) }
 
 // Event is a decoded record.
 type Event struct {
-	Kind   string // such as Decision
-	Fields Fields
+	Kind    string // such as Decision
+	Fields  Fields
+	Headers map[string]string // only of an event that was read
 }
 
 // Get returns a field's value, or nil. It removes the map that the Avro library puts around a union's value.
@@ -131,19 +132,28 @@ func (c *Client) Key(keyID string, extra Fields) ([]byte, error) {
 
 // Open returns the JSON in a sealed field of the event, or nil if the field is null. extra is as for Key.
 func (c *Client) Open(e Event, field string, extra Fields) (json.RawMessage, error) {
+	_, content, err := c.OpenWithSalt(e, field, extra)
+	return content, err
+}
+
+// OpenWithSalt is like Open, and also returns the salt.
+func (c *Client) OpenWithSalt(e Event, field string, extra Fields) (salt []byte, content json.RawMessage, err error) {
 	envelope, ok := e.Get(field).(Fields)
 	if !ok {
-		return nil, nil
+		return nil, nil, nil
 	}
 	s := Sealed{envelope["algorithm"].(string), envelope["key_id"].(string), envelope["nonce"].([]byte), envelope["content"].([]byte)}
-	if s.Algorithm == "none" && len(s.Content) >= saltSize {
-		return s.Content[saltSize:], nil
+	text := s.Content
+	if s.Algorithm != "none" || len(text) < SaltSize {
+		key, err := c.Key(s.KeyID, extra)
+		if err != nil {
+			return nil, nil, err
+		}
+		if text, err = s.open(key); err != nil {
+			return nil, nil, err
+		}
 	}
-	key, err := c.Key(s.KeyID, extra)
-	if err != nil {
-		return nil, err
-	}
-	return s.open(key)
+	return text[:SaltSize], text[SaltSize:], nil
 }
 
 func (c *Client) schema(path string) (uint32, avro.NamedSchema, error) {
@@ -253,6 +263,10 @@ func (c *Client) Find(topic string, limit time.Duration, matches func(Event) boo
 		for record := range fetches.RecordsAll() {
 			e, err := c.decode(record.Value)
 			if err != nil || slices.Contains(kinds, e.Kind) && matches(e) {
+				e.Headers = map[string]string{}
+				for _, header := range record.Headers {
+					e.Headers[header.Key] = string(header.Value)
+				}
 				return e, err
 			}
 		}

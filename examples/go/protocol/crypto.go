@@ -11,13 +11,15 @@ import (
 	"encoding/binary"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"time"
 )
 
 const (
 	algorithm = "AES-256-GCM"
-	saltSize  = 16
+	// SaltSize is the number of bytes that precede the content in an envelope.
+	SaltSize = 16
 	// NonceSize is the number of random bytes that Seal needs.
 	NonceSize = 12
 )
@@ -68,7 +70,7 @@ func (s Signer) Name() string {
 
 // Salt is secret, and the same each time, so that a job can be sent again.
 func (s Signer) Salt(jobID string) []byte {
-	return mac(s.secret, Frame("salt", jobID))[:saltSize]
+	return mac(s.secret, Frame("salt", jobID))[:SaltSize]
 }
 
 func (s Signer) sign(parts ...string) []byte {
@@ -99,6 +101,13 @@ func KeyID(tenant, agent, jobID string, now time.Time) string {
 	return fmt.Sprintf("%s/%s/%s/%x", tenant, agent, now.UTC().Format("2006-01"), sum[:5])
 }
 
+// LookupKeyID names the key for the texts of a job's lookup, given the id of the job's own key.
+func LookupKeyID(jobKeyID string) string {
+	parts := strings.Split(jobKeyID, "/")
+	own := []string{"quarantine", parts[3], strings.Repeat("f", 32)}
+	return strings.Join(slices.Concat(parts[:3], own, parts[4:]), "/")
+}
+
 // Sealed is the envelope of payloads and outputs.
 type Sealed struct {
 	Algorithm string `avro:"algorithm"`
@@ -120,12 +129,12 @@ func Seal(jobKey []byte, keyID string, nonce, salt []byte, content string) Seale
 	return Sealed{algorithm, keyID, nonce, newGCM(jobKey).Seal(nil, nonce, []byte(string(salt)+content), data)}
 }
 
-// open returns the content, without the salt.
+// open returns the salt, followed by the content.
 func (s Sealed) open(jobKey []byte) ([]byte, error) {
 	if s.Algorithm == algorithm && len(s.Nonce) == NonceSize {
 		text, err := newGCM(jobKey).Open(nil, s.Nonce, s.Content, Frame("sluicegate.seal.v1", algorithm, s.KeyID))
-		if err == nil && len(text) >= saltSize {
-			return text[saltSize:], nil
+		if err == nil && len(text) >= SaltSize {
+			return text, nil
 		}
 	}
 	return nil, fmt.Errorf("the envelope (%s) does not open with the key %q: tell the operator", s.Algorithm, s.KeyID)

@@ -58,7 +58,7 @@ func TestVectors(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", name, got[name], want)
 		}
 	}
-	if content := string(must(sealed.open(secret))); content != given.Payload {
+	if content := string(must(sealed.open(secret))[SaltSize:]); content != given.Payload {
 		t.Errorf("opened %q, want %q", content, given.Payload)
 	}
 }

@@ -34,12 +34,13 @@ actions:
     retry: ask
     reversible: false
 
+  - topics: ["job.mail.send"]
+    outbound: [subject, text]   # reviewed before the letter is sent
+    lookup: { vip: boolean }    # the worker reads this from the customer records; the agent is not asked
+
   - topics: ["job.mail.*"]
     risk_tags: [outbound]
     audience: customer  # so the output is reviewed for customers
-    facts:
-      vip: customer.vip
-      legal_threat: customer.legal_threat
     retry: ask          # a second letter is worse than a late one
 
   - topics: ["job.ledger.transfer"]

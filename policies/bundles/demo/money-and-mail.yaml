@@ -14,7 +14,7 @@ rules:
   - id: hold-legal-mail
     match:
       topics: ["job.mail.send"]
-      legal_threat: true
+      risk_tags: [message_legal_threat]
     decision: require_approval
     reason: "The customer speaks of lawyers"
     route: support-leads

@@ -13,6 +13,7 @@ actions:
     title: "Send mail {mail.message_id} to {mail.to.#} recipients"
     risk_tags: [write, outbound]
     audience: customer
+    outbound: [mail.subject, mail.text]
     retry: ask
     reversible: false
     facts:

@@ -12,8 +12,10 @@ actions:
     reversible: false
     facts:                          # name: path in the payload
       amount_usd: refund.amount_usd
-      order_age_days: order.age_days
-      prior_refunds: customer.refunds_this_quarter
+    lookup:                         # name: type; a function in the pool's worker reads these from your order system
+      order_age_days: number
+      prior_refunds: number
+      exceeds_order: boolean
     retry_identity: ["order.id"]    # another job for the same order does the same: see `retry_count`, `done_before`
     target: customer.id
 
@@ -23,8 +25,10 @@ actions:
     audience: customer
     retry: ask                      # nobody wants the same letter twice
     reversible: false
+    outbound: [message.subject, message.text]    # reviewed before the reply is sent
     facts:
       recipients: "message.to.#"    # `#` counts the entries of a list
+      # The agent states these two. If a worker can read your customer records, move them under `lookup`.
       important_customer: customer.important
       legal_matter: message.legal_matter
     retry_identity: ["ticket.id", message]    # another text is another answer

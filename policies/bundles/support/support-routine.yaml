@@ -43,6 +43,16 @@ rules:
     constraints:
       max_amount_usd: 10000
 
+  - id: refund-exceeds-order
+    match:
+      topics: ["job.support.refund", "job.support.refund.*", "job.support.process-refund"]
+      exceeds_order: true
+    decision: require_approval
+    reason: "The refund is larger than what is left of the order"
+    route: support-leads
+    tier: high
+    editable: ["refund.amount_usd", "refund.note"]
+
   # Whichever agent paid it: `done_before` looks at all of them, and also at refunds that are being paid now.
   - id: refund-done-before
     match:
@@ -138,6 +148,16 @@ rules:
       max_amount_usd: 1000
 
   # ---- answers ---------------------------------------------------------------------------------------------------
+  # A reply whose text has a finding, such as a card number or a guarantee, waits whatever these rules say.
+  - id: reply-to-legal-threat
+    match:
+      topics: ["job.support.reply", "job.support.reply.*"]
+      risk_tags: [message_legal_threat]
+    decision: require_approval
+    reason: "The customer has mentioned legal action"
+    route: legal-desk
+    tier: high
+
   - id: reply-legal
     match:
       topics: ["job.support.reply", "job.support.reply.*"]

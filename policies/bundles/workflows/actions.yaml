@@ -26,6 +26,7 @@ actions:
   - topics: ["job.mail.send", "job.report.publish"]
     risk_tags: [outbound, write]
     audience: customer
+    outbound: [subject, text]    # reviewed before it is sent, in a workflow as for an agent
     retry: ask          # nobody wants the same letter twice
     reversible: false
 

@@ -11,11 +11,11 @@ steps:
     type: condition
     depends_on: [draft, customer]
     branches:
-      careful: { when: "steps.customer.result.vip OR 'lawyer' in steps.draft.result.text", next: read }
+      careful: { when: "steps.customer.result.vip OR 'lawyer' in trigger.text", next: read }
       routine: { next: send }
   read:
     type: approval
-    reason: "An important customer, or a lawyer in the letter"
+    reason: "An important customer, or one who mentions a lawyer"
     timeout_sec: 1800
     on_timeout: escalate      # to the next queue, for the same time again
   send:

@@ -26,13 +26,16 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, Schema
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.clients.reviewer import Reviewer
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS
 from tests.support.fixtures.kafka import RunningBroker
 from tests.support.fixtures.up import WAIT_SEC, Tenant, running_up
 from tests.support.project_sources import ROOT
+from tests.support.waiting import until
 
 TOOLS: Final = Path(sys.prefix) / "tools"
 GO_AGENT: Final = [str(TOOLS / "go-examples" / "agent")]
+GO_LOOKUP: Final = [str(TOOLS / "go-examples" / "lookup")]
 REVIEWERS: Final = {
     "go": [str(TOOLS / "go-examples" / "reviewer")],
     "python": [sys.executable, str(ROOT / "examples/stock_client/reviewer_service.py")],
@@ -46,7 +49,10 @@ worker.run()
 """
 
 
-def allow_tickets(policies: Path) -> None:
+def change_policy(policies: Path) -> None:
+    """Allow a ticket system, and give the lookup in Go time to start on a busy machine."""
+    actions = policies / "actions.yaml"
+    actions.write_text(actions.read_text().replace("    lookup:", "    lookup_timeout_sec: 120\n    lookup:"))
     with (policies / "reviewers.yaml").open("a") as file:
         file.write("ticket_systems: { helpdesk: { people: [ken, rosa] } }\n")
 
@@ -70,7 +76,7 @@ def read_json(process: subprocess.Popen[str]) -> Any:
 def up(broker: RunningBroker, kafka_dir: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Tenant]:
     """A tenant with a worker, and the job `first`, which waits."""
     with (
-        running_up(broker, kafka_dir, tmp_path_factory.mktemp("stock"), "stock", allow_tickets) as tenant,
+        running_up(broker, kafka_dir, tmp_path_factory.mktemp("stock"), "stock", change_policy) as tenant,
         running([sys.executable, "-c", WORKER], tenant.environment),
     ):
         ask(tenant, "first")
@@ -143,6 +149,29 @@ def test_an_agent_in_go_is_approved_by_a_service_that_has_read_the_payload(up: T
     with running(job, log_in(up, "agent.deployer")) as agent:
         assert (read_json(agent)["event"], read_json(agent)) == ("Repeated", ended)
     assert query(up, f"SELECT person, looks FROM who_looked WHERE job_id = '{language}'") == [["ken", 1]]
+
+
+@pytest.mark.parametrize(
+    ("name", "rule"), [("Bea", "money-and-mail/hold-delicate-mail"), ("Zed", "gate/lookup-failed")]
+)
+def test_a_program_in_go_answers_a_lookup(up: Tenant, name: str, rule: str) -> None:
+    """The gate judges on its answer, and a reviewer can read the encrypted part."""
+    lookup = [*GO_LOOKUP, *connect(up, "worker.default", "pool/default"), name]
+    letter = json.dumps({"customer": {"name": name}, "text": "Hello."})
+    job = [*GO_AGENT, *connect(up, "agent.supporter", "agent/supporter"), name, "job.mail.send", letter]
+    with (
+        running(lookup, log_in(up, "worker.default")) as program,
+        running(job, log_in(up, "agent.supporter")) as agent,
+        Reviewer(up.settings(), "mei") as mei,
+    ):
+        assert read_json(agent)["event"] == "LookupAwaited"
+        assert "answered" in read_json(program)
+        (request,) = until(lambda: [one for one in mei.requests() if one.job_id == name])
+    assert rule in request.rules
+    texts = request.lookup_texts
+    assert ("platinum" in texts.details, texts.error) == (
+        (True, "") if name == "Bea" else (False, "there is no such customer")
+    )
 
 
 def test_a_ticket_system_speaks_for_the_people_that_policy_names(up: Tenant, tmp_path: Path) -> None:

@@ -8,11 +8,14 @@ from typing import Any
 
 import pytest
 
+from sluicegate.api.catalogue import Catalogue
 from sluicegate.grants.lookups import fail
+from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import SALT_BYTES
-from tests.support.worlds.lookup_world import GOOD, MAIL, RULES, LookupWorld, rule
+from sluicegate.schemas.session import Session
+from tests.support.worlds.lookup_world import GOOD, MAIL, REFUND, RULES, LookupWorld, rule
 from tests.support.worlds.world import TENANT
 
 CARD = "4111 1111 1111 1111"
@@ -135,6 +138,17 @@ def test_a_rule_tests_the_incoming_message(tmp_path: Path) -> None:
     assert [world.rule_ids(job) for job in (reported, hidden, harmless)] == [["legal"], ["legal"], ["mail"]]
     world.erase(hidden)
     world.check_evidence()
+
+
+def test_the_agent_api_passes_on_a_message_that_a_rule_tests() -> None:
+    """It drops the user's words wherever the policy does not need them."""
+    legal = rule("legal", "require_approval", {"risk_tags": ["message_legal_threat"]}, topic=MAIL)
+    files = {"rules.yaml": json.dumps({"rules": [legal, rule("refund", "allow")]})}
+    catalogue = Catalogue(json.dumps(parse_bundle(files).documents))
+    session = Session(request=THREAT + " Really." * 1000, signed_request="a.b.c")
+    assert catalogue.reads_requests
+    assert catalogue.select_needed(MAIL, session, ()) == session
+    assert catalogue.select_needed(REFUND, session, ()) == Session()
 
 
 def test_a_message_never_makes_a_decision_less_strict(tmp_path: Path) -> None:

@@ -1,20 +1,24 @@
 # What the demo's bundle must say of letters and transfers.
 cases:
   - name: a routine letter goes out
-    intent: { topic: job.mail.send, confidence: 0.9, payload: { customer: { vip: false, legal_threat: false } } }
+    intent: { topic: job.mail.send, confidence: 0.9, lookup: { vip: false } }
     expect: { decision: ALLOW, rules: [money-and-mail/pass-routine-mail] }
 
   - name: an important customer's letter is read first
-    intent: { topic: job.mail.send, confidence: 0.9, payload: { customer: { vip: true, legal_threat: false } } }
+    intent: { topic: job.mail.send, confidence: 0.9, lookup: { vip: true } }
     expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-delicate-mail] }
 
   - name: who speaks of lawyers hears from a person
-    intent: { topic: job.mail.send, confidence: 0.9, payload: { customer: { vip: false, legal_threat: true } } }
+    intent: { topic: job.mail.send, confidence: 0.9, lookup: { vip: false }, session: { request: "My lawyer will call." } }
     expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-legal-mail] }
 
-  - name: a letter to nobody known waits
+  - name: a letter waits if the lookup fails
     intent: { topic: job.mail.send, confidence: 0.9, payload: {} }
-    expect: { decision: REQUIRE_APPROVAL, missing: [vip, legal_threat] }
+    expect: { decision: REQUIRE_APPROVAL, missing: [vip] }
+
+  - name: a letter with a card number waits
+    intent: { topic: job.mail.send, confidence: 0.9, payload: { text: "Card 4111 1111 1111 1111" }, lookup: { vip: false } }
+    expect: { decision: REQUIRE_APPROVAL, rules: [gate/outbound-card] }
 
   - name: a small transfer passes
     intent: { topic: job.ledger.transfer, confidence: 0.9, payload: { amount_usd: 80 } }
@@ -25,7 +29,7 @@ cases:
     expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-large-transfers] }
 
   - name: the same letter does not go out twice
-    intent: { topic: job.mail.send, confidence: 0.9, payload: { customer: { vip: false, legal_threat: false } } }
+    intent: { topic: job.mail.send, confidence: 0.9, lookup: { vip: false } }
     facts: { done_before: true }
     expect: { decision: REQUIRE_APPROVAL, rules: [money-and-mail/hold-repeated-mail] }
 

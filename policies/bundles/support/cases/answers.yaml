@@ -95,3 +95,23 @@ cases:
       payload: { ticket: { id: t-9 }, message: { to: [a@example.org], legal_matter: false }, customer: { important: false } }
     facts: { done_before: true }
     expect: { decision: REQUIRE_APPROVAL, rules: [support-routine/reply-sent-before] }
+
+  - name: an answer with a card number
+    intent:
+      topic: job.support.reply
+      agent_id: helpdesk
+      confidence: 0.9
+      payload:
+        ticket: { id: t-10 }
+        message: { to: [a@example.org], legal_matter: false, text: "We have charged 4111 1111 1111 1111." }
+        customer: { important: false }
+    expect: { decision: REQUIRE_APPROVAL, rules: [gate/outbound-card] }
+
+  - name: an answer to a customer who has mentioned a lawyer, although the agent says otherwise
+    intent:
+      topic: job.support.reply
+      agent_id: helpdesk
+      confidence: 0.9
+      payload: { ticket: { id: t-11 }, message: { to: [a@example.org], legal_matter: false }, customer: { important: false } }
+      session: { request: "You will hear from my lawyer." }
+    expect: { decision: REQUIRE_APPROVAL, rules: [support-routine/reply-to-legal-threat] }

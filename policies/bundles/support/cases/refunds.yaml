@@ -1,11 +1,12 @@
-# Cases for refunds. Facts that are not given are those of a first intent.
+# Cases for refunds. `lookup` stands for the answer of the worker. Other facts that are not given are those of a first intent.
 cases:
   - name: a small refund of a recent order is paid at once
     intent:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-1, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-1, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-1 }, refund: { amount_usd: 45 }, customer: { id: c-1 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: ALLOW_WITH_CONSTRAINTS
       rules: [support-routine/refund-routine]
@@ -16,7 +17,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.3
-      payload: { order: { id: o-2, age_days: 45 }, refund: { amount_usd: 1400 }, customer: { id: c-2, refunds_this_quarter: 5 } }
+      payload: { order: { id: o-2 }, refund: { amount_usd: 1400 }, customer: { id: c-2 } }
+      lookup: { order_age_days: 45, prior_refunds: 5, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-large]
@@ -27,7 +29,8 @@ cases:
       topic: job.support.process-refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-3, age_days: 3 }, refund: { amount_usd: 100 }, customer: { id: c-3, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-3 }, refund: { amount_usd: 100 }, customer: { id: c-3 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-rest]
@@ -38,7 +41,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.99
-      payload: { order: { id: o-4, age_days: 1 }, refund: { amount_usd: 10000.01 }, customer: { id: c-4, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-4 }, refund: { amount_usd: 10000.01 }, customer: { id: c-4 } }
+      lookup: { order_age_days: 1, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-beyond-support]
@@ -48,7 +52,8 @@ cases:
       topic: job.support.refund.express
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-5, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-5, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-5 }, refund: { amount_usd: 45 }, customer: { id: c-5 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     facts: { amount_usd_24h: 1035, count_1h: 4 }
     expect:
       decision: REQUIRE_APPROVAL
@@ -59,7 +64,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-6, age_days: 3 }, refund: { amount_usd: 2 }, customer: { id: c-6, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-6 }, refund: { amount_usd: 2 }, customer: { id: c-6 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     facts: { amount_usd_24h: 62, count_1h: 31 }
     expect:
       decision: REQUIRE_APPROVAL
@@ -70,7 +76,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-7, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-7, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-7 }, refund: { amount_usd: 45 }, customer: { id: c-7 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     facts: { retry_count: 3 }
     expect:
       decision: REQUIRE_APPROVAL
@@ -81,7 +88,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-8, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-8, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-8 }, refund: { amount_usd: 45 }, customer: { id: c-8 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     facts: { anomaly_score: 0.9 }
     expect:
       decision: REQUIRE_APPROVAL
@@ -92,7 +100,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.79
-      payload: { order: { id: o-9, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-9, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-9 }, refund: { amount_usd: 45 }, customer: { id: c-9 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-unsure]
@@ -101,7 +110,8 @@ cases:
     intent:
       topic: job.support.refund
       agent_id: helpdesk
-      payload: { order: { id: o-10, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-10, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-10 }, refund: { amount_usd: 45 }, customer: { id: c-10 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-unsure]
@@ -111,7 +121,8 @@ cases:
     intent:
       topic: job.support.refund
       agent_id: night-batch
-      payload: { order: { id: o-11, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-11, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-11 }, refund: { amount_usd: 45 }, customer: { id: c-11 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: ALLOW_WITH_CONSTRAINTS
       rules: [support-routine/refund-routine]
@@ -121,7 +132,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-12, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-12, refunds_this_quarter: 3 } }
+      payload: { order: { id: o-12 }, refund: { amount_usd: 45 }, customer: { id: c-12 } }
+      lookup: { order_age_days: 3, prior_refunds: 3, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-often]
@@ -131,7 +143,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-13, age_days: 31 }, refund: { amount_usd: 45 }, customer: { id: c-13, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-13 }, refund: { amount_usd: 45 }, customer: { id: c-13 } }
+      lookup: { order_age_days: 31, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-rest]
@@ -141,7 +154,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-14, age_days: 3 }, customer: { id: c-14, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-14 }, customer: { id: c-14 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
 
@@ -150,7 +164,8 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-15, age_days: 3 }, refund: { amount_usd: -45 }, customer: { id: c-15, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-15 }, refund: { amount_usd: -45 }, customer: { id: c-15 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     expect:
       decision: REQUIRE_APPROVAL
       rules: [support-routine/refund-beyond-support, support-routine/refund-large, support-routine/refund-day-total, support-routine/refund-rest]
@@ -160,6 +175,24 @@ cases:
       topic: job.support.refund
       agent_id: helpdesk
       confidence: 0.95
-      payload: { order: { id: o-1, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c-1, refunds_this_quarter: 0 } }
+      payload: { order: { id: o-1 }, refund: { amount_usd: 45 }, customer: { id: c-1 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: false }
     facts: { done_before: true }
     expect: { decision: REQUIRE_APPROVAL, rules: [support-routine/refund-done-before] }
+
+  - name: a refund of more than the order has cost, whatever the agent says about the order
+    intent:
+      topic: job.support.refund
+      agent_id: helpdesk
+      confidence: 0.95
+      payload: { order: { id: o-16, total_usd: 120 }, refund: { amount_usd: 99 }, customer: { id: c-16 } }
+      lookup: { order_age_days: 3, prior_refunds: 0, exceeds_order: true }
+    expect: { decision: REQUIRE_APPROVAL, rules: [support-routine/refund-exceeds-order] }
+
+  - name: a small refund for which the order system does not answer
+    intent:
+      topic: job.support.refund
+      agent_id: helpdesk
+      confidence: 0.95
+      payload: { order: { id: o-17 }, refund: { amount_usd: 45 }, customer: { id: c-17 } }
+    expect: { decision: REQUIRE_APPROVAL }
