@@ -224,7 +224,7 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 reference: $(STAMP) ## generate the reference of commands, settings, policy keys and events from the code
 	$(BIN)/python scripts/generate_reference.py
 
-bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
+bench: $(STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement, hooks and personal-data take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures power-losses

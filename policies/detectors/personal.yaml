@@ -1,4 +1,5 @@
-# Personal data. Patterns are RE2; \x01 is between a key and its value.
+# Personal data with a format of its own; labels.yaml has the values that need a label.
+# Patterns are RE2; \x01 is between a key and its value.
 detectors:
   - {id: card, class: card, confidence: high, validator: card,
      pattern: '(?:\b|[A-Za-z_])([2-6][0-9]{12,18}|[2-6][0-9]{3}(?:[ .+-][0-9]{4}){3}(?:[ .+-]?[0-9]{1,3})?|3[0-9]{3}[ .+-][0-9]{6}[ .+-][0-9]{4,5}|3[0-9]{3}(?:[ .+-][0-9]{3,4}){3})'}
@@ -6,12 +7,6 @@ detectors:
      pattern: '(?i)(?:\b|_|iban)((?:A[DELOTXZ]|B[AEFGHIJLRY]|C[FGHIMRVYZ]|D[EJKOZ]|E[EGS]|F[IKOR]|G[ABEFGILPQRTW]|H[NRU]|I[ELMQRST]|J[EO]|K[MWZ]|L[BCITUVY]|M[ACDEFGKLNQRTUZ]|N[CEILO]|OM|P[FKLMST]|QA|R[EOSU]|S[ACDEIKMNOTV]|T[DFGLNR]|UA|V[AG]|WF|XK|Y[ET])[0-9]{2}(?:[A-Z0-9]{11,30}|(?:[ +][A-Z0-9]{4}){2,7}(?:[ +][A-Z0-9]{1,3})?|(?:-[A-Z0-9]{4}){2,7}(?:-[A-Z0-9]{1,3})?))'}
   - {id: ssn, class: ssn, confidence: medium, validator: ssn,
      pattern: '(?:\b|_)([0-9]{3}(?:-[0-9]{2}-| [0-9]{2} |\.[0-9]{2}\.|\+[0-9]{2}\+)[0-9]{4})(?:\b|_)'}
-  - id: ssn_by_word
-    class: ssn
-    confidence: high
-    validator: ssn_by_word
-    keywords: [ssn, social security, social_security, social-security, socialsecurity, social sec, soc sec, tax_id, tax id, taxpayer, itin, "ss#", "ss #", seguro social]
-    pattern: '(?i)(?:ssn|soc(?:ial)?[ _-]?sec(?:urity)?|tax(?:payer)?[ _-]?id|\bitin\b|\bss ?#|seguro social)[^0-9\x00]{0,30}([0-9]{3}[ ._-]{0,3}[0-9]{2}[ ._-]{0,3}[0-9]{4})(?:\b|_)'
   - id: email
     class: email
     confidence: high
@@ -27,13 +22,6 @@ detectors:
      pattern: '\+[0-9](?:[ ./-]?\(?[0-9]\)?){7,14}|(?:\b1[ .-]?)?\([0-9]{3}\)[ .-]?[0-9]{3}[ .-][0-9]{4}\b|\b(?:1[.-])?(?:[0-9]{3}-[0-9]{3}-[0-9]{4}|[0-9]{3}\.[0-9]{3}\.[0-9]{4})\b'}
   - {id: phone_at_home, class: phone, confidence: low, validator: phone_at_home,
      pattern: '\b0[1-9][0-9]{0,4}(?:[ /-][0-9]{2,9}){1,4}\b|\(0[1-9]?[0-9]{0,4}\) ?[0-9]{2,8}(?:[ -][0-9]{2,4}){0,3}\b|\([1-9][0-9]\) 9?[0-9]{4}-[0-9]{4}\b|\b8 \([0-9]{3,5}\) [0-9]{1,3}(?:[ -][0-9]{2,4}){1,2}\b'}
-  - id: phone_by_word
-    class: phone
-    confidence: medium
-    validator: phone_by_word
-    # In the languages of many; bytes beyond ASCII are compared as written, so capitals are left out of their keywords.
-    keywords: [phone, mobil, móvil, movil, 'cell', celular, portable, handy, fax, whatsapp, telef, teléf, 'tel:', 'tel.', 'tel ', "tel\x01", 'tél', telp, tlf, gsm, call, dial, sms, 'text me', msisdn, 'reach me', contact, rufnummer, puhelin, komór, елефон, 'ел.', 'ел:', 'об.', обильн, ηλέφων, ινητό, 电话, 電話, 手机, 手機, 携帯, 전화, 휴대, هاتف, جوال, טלפון, נייד, โทร, thoại, फ़ोन, फोन]
-    pattern: '(?i)(?:phones?|\bmobil[a-z]{0,2}|\bm[oó]vil|\bcell?(?:ular[a-z]{0,2})?|\bportable|\bhandy|\bfax|whatsapp|t[eé]l[eé]fo{1,2}n[a-z]?|\bt[eé]l|\btelp|\btlf|\bgsm|\bcall|\bdial|\bsms|\btext|msisdn|\breach|\bcontact|rufnummer|puhelin|komórka|телефона?|[^а-яё]тел|моб(?:ильный)?|τηλέφωνο|κινητό|电话|電話|手机|手機|携帯|전화|휴대폰|هاتف|جوال|טלפון|נייד|โทร[ศัพท์]{0,6}|thoại|फ़ोन|फोन)(?:[ _-]?(?:number|num|nummer|numero|número|numéro|номер|号码|號碼|番号|번호|no|nr|phone|e164|raw|value|at|is|on|me|us|you|him|her|them|back)){0,4}[\x01 "''.:=#<\[]{0,6}(\+?\(?[0-9]{1,5}\)?(?:[ ./-]?\(?[0-9]{1,11}\)?){1,5})'
   - {id: ip4, class: ip, confidence: medium, validator: ip4,
      pattern: '\b[0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3}\.[0-9]{1,3}(?:/[0-9]{1,2})?\b'}
   - {id: ip6, class: ip, confidence: medium, validator: ip6,

@@ -13,7 +13,7 @@ detectors:
   - id: legal_threat
     class: legal_threat
     confidence: low
-    keywords: [legal action, lawsuit, lawyer, attorney, sue, court, litigation, legal proceedings, solicitor, cease and desist, small claims, press charges]
+    keywords: [legal action, lawsuit, lawyer, attorney, sue, court, litigation, legal proceedings, solicitor, desist, small claims, press charges]
     pattern: '(?i)\b(?:(?:take|taking|pursue|pursuing|threaten\w*|consider\w*|initiate|initiating|face) (?:\w+ )?(?:legal action|legal proceedings|litigation)|(?:file|filing|bring|face) (?:a |an )?(?:class[- ]action )?lawsuit|(?:my|our|your|his|her|their) (?:lawyers?|attorneys?|solicitors?|legal counsel)\b|(?:will|going to|shall|could|may|can) sue\b|(?:take|taking|see) (?:you|us|them|this) (?:to|in) court|small claims court|cease[- ]and[- ]desist|press(?:ing)? charges|(?:contact(?:ed|ing)?|hir(?:e|ed|ing)|speak(?:ing)? (?:to|with)) (?:a|an|my) (?:lawyer|attorney|solicitor))'
   - id: vip
     class: vip

@@ -24,7 +24,16 @@ AUDIENCES: Final[tuple[AudienceKind, ...]] = get_args(AudienceKind)
 STRICTEST_AUDIENCE: Final[AudienceKind] = "customer"
 """The audience when none is known."""
 FOREIGN_TENANT: Final = "foreign_tenant"
-DATA_CLASSES: Final = ("credential", "card", "iban", "ssn", "email", "phone", "ip", FOREIGN_TENANT)
+RELATED_CLASSES: Final[Mapping[str, str]] = {
+    "cvv": "card",
+    "bank_account": "iban",
+    "passport": "ssn",
+    "national_id": "ssn",
+    "birth_date": "phone",
+    "address": "phone",
+}
+"""A rule that does not name one of these classes treats it like the related class."""
+DATA_CLASSES: Final = ("credential", "card", "iban", "ssn", "email", "phone", "ip", *RELATED_CLASSES, FOREIGN_TENANT)
 """The classes that are redacted unless a rule says otherwise."""
 PHRASE_CLASSES: Final = ("promise", "legal_threat", "vip")
 """The classes that are allowed unless a rule says otherwise, because they are not secret."""
@@ -36,6 +45,12 @@ REASONS: Final[Mapping[str, str]] = {
     "email": "PII detected",
     "phone": "PII detected",
     "ip": "PII detected",
+    "cvv": "Payment data detected",
+    "bank_account": "Payment data detected",
+    "passport": "PII detected",
+    "national_id": "PII detected",
+    "birth_date": "PII detected",
+    "address": "PII detected",
     FOREIGN_TENANT: "Identifier of another tenant",
     "promise": "Promise to a customer",
     "legal_threat": "Legal threat",

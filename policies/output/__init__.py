@@ -12,6 +12,9 @@ Start reading at `review`, which makes the decision, and then `scan`, which find
   `log_messages` joins the lines of a structured log.
 - Values with a known format: `detectors` runs the patterns in `policies/detectors/`, and `wrapped` repeats the search
   across line breaks. The functions in `validators`, `secret_validators`, `assignments` and `phones` confirm a match.
+- Values after a label, such as a date of birth: `labels` searches with the table that `label_table` reads.
+  `known_values` says whether a finding is only the reader's own data.
+- Phrases: `prose` removes typography and markup before the detectors of phrases run.
 - Secrets with a revealing name: `structured_secrets` reads JSON and `text_secrets` reads plain text. They ask
   `naming` whether a name suggests a secret, and `literals` whether a value is only a variable in source code.
   `call_tokens` knows the names of the tokens that an agent needs for its next call.

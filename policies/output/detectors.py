@@ -27,12 +27,14 @@ import msgspec
 import re2
 
 from sluicegate.files.reading import read_source
+from sluicegate.policies.documents.output import PHRASE_CLASSES, PHRASE_PREFIX
 from sluicegate.policies.output.decodings import (
     ENTRY_SEPARATOR,
     KEY_SEPARATOR,
     compile_lookalike_pattern,
     find_entry_span,
 )
+from sluicegate.policies.output.labels import compile_labels
 from sluicegate.policies.output.secret_validators import Span
 from sluicegate.policies.output.validators import VALIDATORS, Validator
 from sluicegate.policies.parsing.work import spend
@@ -120,7 +122,14 @@ class Detectors:
             self._compiled_detectors.append(_CompiledDetector(tenant_spec, is_tenant_pattern=True))
         self.classes = frozenset(detector.klass for detector in self._compiled_detectors)
         self.detects_by_name = any(spec.id == "password_by_key" for spec in specs)
-        """Whether secrets are also detected by the names of their keys and fields."""
+        """Whether secrets and personal data are also detected by their labels and the names of their fields."""
+        if self.detects_by_name:
+            compile_labels()
+        phrase_classes = {*PHRASE_CLASSES, *(spec.klass for spec in specs if spec.id.startswith(PHRASE_PREFIX))}
+        phrase_specs = [spec for spec in specs if spec.klass in phrase_classes]
+        has_only_phrases = len(phrase_specs) == len(self._compiled_detectors)
+        self.phrases: Detectors = self if has_only_phrases else Detectors(phrase_specs)
+        """The detectors of phrases alone, which also search the text without its markup; see `prose`."""
         builtin_ids = frozenset(spec.id for spec in load_builtin_specs())
         single_line_ids = builtin_ids - MULTILINE_DETECTORS
         self._near_keyword_only = frozenset(

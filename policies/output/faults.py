@@ -27,6 +27,7 @@ from sluicegate.policies.documents.output import (
     FOREIGN_TENANT,
     PHRASE_CLASSES,
     PHRASE_PREFIX,
+    RELATED_CLASSES,
     TENANT_PREFIX,
     OutputPolicyDocument,
     parse_removal_path,
@@ -189,7 +190,7 @@ def _check_detectors(source: Source, detectors: Any) -> None:
 def _check_phrases(source: Source, phrases: Mapping[str, Any]) -> None:
     """Report phrase classes that have the name of a data class, and phrases that are too short or listed twice."""
     for name, texts in phrases.items():
-        if name in DATA_CLASSES:
+        if name in DATA_CLASSES and name not in RELATED_CLASSES:  # older policies may use those names for phrases
             message = f"`{name}` is a data class, not a phrase class"
             source.add_fault(("phrases", name), message, "choose another name, or write a detector", at_key=True)
         seen: set[str] = set()

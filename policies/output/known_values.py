@@ -18,8 +18,10 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections.abc import Callable, Sequence
+from functools import cache
 from typing import Final
 
+from sluicegate.policies.output.label_table import load_label_table
 from sluicegate.policies.parsing.work import spend
 
 VALUE_CHARS_MAX: Final = 320
@@ -30,16 +32,9 @@ CALLING_CODE_DIGITS_MAX: Final = 3
 
 Words = tuple[str, ...]
 
-_WORD: Final = re.compile(r"\d+|[\u2e80-\ud7af]|[^\W\d_\u2e80-\ud7af]+")
+_WORD: Final = re.compile(r"\d+|[\u2e80-\ud7af]|(?:[^\W\d_\u2e80-\ud7af]|[\u0900-\u0963])+")
 """Matches a number, a word, or one character of Chinese, Japanese or Korean, where spaces are optional."""
 _PHONE: Final = re.compile(r"(?:tel:)?[\d\s()+./\u2010-\u2015-]+")
-_MONTHS: Final = {
-    name: number
-    for number, month in enumerate(
-        "january february march april may june july august september october november december".split(), 1
-    )
-    for name in (month, month[:3], month[:4])
-}
 _TIME_OF_DAY: Final = re.compile(r"[T ]\d\d:\d\d[\d:.+Z -]*\Z")
 _TITLES: Final = frozenset("mr mrs ms miss mx dr prof herr frau mme sr sra".split())
 _POSSESSIVE: Final = re.compile(r"['\u2019]s\Z")
@@ -104,7 +99,7 @@ def _read_dates(text: str) -> set[tuple[int, int, int]]:
     """Return each (year, month, day) that a text can mean. `03/05/1980` has two meanings, and most texts have none."""
     words = _split_words(_TIME_OF_DAY.sub("", text))
     numbers = [word for word in words if word.isdecimal()]
-    months = [_MONTHS[word] for word in words if word in _MONTHS]
+    months = [month for word in words for month in _index_months().get(word, ())]
     if len(numbers) == 1 and len(numbers[0]) == 8:  # 19800503
         numbers = [numbers[0][:4], numbers[0][4:6], numbers[0][6:]]
     if len(numbers) != (2 if months else 3):
@@ -112,9 +107,20 @@ def _read_dates(text: str) -> set[tuple[int, int, int]]:
     starts_with_year = len(numbers[0]) == 4
     year = numbers.pop(0 if starts_with_year else -1)
     years = [int(year)] if len(year) == 4 else [1900 + int(year), 2000 + int(year)]
-    first, second = [*months[:1], *map(int, numbers)]
-    orders = [(first, second)] if months or starts_with_year else [(first, second), (second, first)]
+    first, last = int(numbers[0]), int(numbers[-1])
+    orders = [(month, last) for month in months] or [(first, last)]
+    if not months and not starts_with_year:
+        orders.append((last, first))
     return {(year, month, day) for year in years for month, day in orders if 1 <= month <= 12 and 1 <= day <= 31}
+
+
+@cache
+def _index_months() -> dict[str, list[int]]:
+    """Return the numbers of the months that each name or abbreviation can mean."""
+    months: dict[str, list[int]] = {}
+    for name, number in load_label_table().list_months():
+        months.setdefault("".join(_split_words(name)), []).append(number)
+    return months
 
 
 def _is_known_name(found: str, known: list[str]) -> bool:

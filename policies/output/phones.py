@@ -18,9 +18,6 @@ from typing import Final
 from sluicegate.policies.output.boundaries import DIGITS, WORD, is_continuation, is_number_end
 from sluicegate.policies.output.secret_validators import Span
 
-KEY_BYTES: Final = 32
-"""How many bytes before a number are read for the key that it is the value of."""
-
 _CALLING_CODES: Final = re.compile(
     r"1|7|2[07]|3[0-469]|4[013-9]|5[1-8]|6[0-6]|8[1246]|9[0-58]|2[1234569]\d|3[578]\d|42[013]|50\d|59\d|"
     r"6[789]\d|80[08]|85\d|87[08]|88[0268]|9[679]\d"
@@ -28,10 +25,6 @@ _CALLING_CODES: Final = re.compile(
 """Matches a country calling code of ITU-T E.164, such as `1`, `43` or `353`."""
 _DATE_LIKE: Final = re.compile(rb"(?:19|20)[0-9]{2}[-./ ]?(?:0[1-9]|1[0-2])[-./ ]?(?:0[1-9]|[12][0-9]|3[01])\b.*")
 """Matches digits that start with a date: `2024-03-15`, `20240315 1200`."""
-_KEY_BEFORE: Final = re.compile(
-    rb"(?i)(?:phone|mobile?|m\xc3\xb3vil|handy|tel|fax|telef\w+|tel\xc3\xa9fono)(?:[ _-]?(?:number|num|no|nr))?\x01\Z"
-)
-r"""Matches a JSON key that names a telephone number, and the separator after it: `phone_number\x01`."""
 _GROUP: Final = re.compile(rb"[0-9]+")
 _OTHER_NUMBER: Final = re.compile(
     # A US social security number, a US employer's number, a US postcode with its addition, a date with something after.
@@ -88,7 +81,7 @@ def phone_by_word(text: bytes, start: int, end: int) -> Span | None:
     """
     number = text[start:end]
     digits = _extract_digits(number)
-    is_whole_value = end == len(text) and _KEY_BEFORE.search(text, max(0, start - KEY_BYTES), start) is not None
+    is_whole_value = text[end : end + 1] in (b"", b"\x00") and text[start - 1 : start] == b"\x01"
     digits_min = 5 if is_whole_value else 7
     if not digits_min <= len(digits) <= 15 or len(set(digits)) < 3 or _DATE_LIKE.fullmatch(number):
         return None

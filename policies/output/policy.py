@@ -29,6 +29,7 @@ from sluicegate.policies.documents.output import (
     PHRASE_CLASSES,
     PHRASE_PREFIX,
     REASONS,
+    RELATED_CLASSES,
     STRICTEST_AUDIENCE,
     TENANT_PREFIX,
     AudienceKind,
@@ -39,7 +40,8 @@ from sluicegate.policies.documents.output import (
     OutputPolicyDocument,
     parse_removal_path,
 )
-from sluicegate.policies.output.detectors import Detectors, DetectorSpec, load_builtin_specs
+from sluicegate.policies.output.detectors import Detectors, DetectorSpec
+from sluicegate.policies.output.prose import PLAIN_SIGNS
 from sluicegate.policies.parsing.json_paths import normalize_key
 from sluicegate.policies.parsing.patterns import Glob
 from sluicegate.schemas.payload import DEPTH_MAX
@@ -108,8 +110,7 @@ class OutputPolicy:
         self.owners: Mapping[str, str] = custom.owners
         """Detector id to the tenant whose identifiers it finds."""
         self.detectors: Detectors = Detectors.build(extra=custom.specs, tenant_patterns=patterns)
-        phrase_specs = [spec for spec in (*load_builtin_specs(), *custom.specs) if spec.klass in self._phrase_classes]
-        self.phrase_detectors: Detectors = Detectors(phrase_specs)
+        self.phrase_detectors: Detectors = self.detectors.phrases
 
     def find_rule(self, topic: str, audience: AudienceKind) -> CompiledRule:
         """Return the rule for an output on ``topic`` for ``audience``."""
@@ -142,7 +143,10 @@ class OutputPolicy:
                 names.setdefault(normalize_key(removal), reason)
             else:
                 paths.append((steps, reason))
-        actions: dict[str, OutputActionKind] = dict.fromkeys(self._phrase_classes, "allow")
+        actions: dict[str, OutputActionKind] = {
+            klass: body.detect[related] for klass, related in RELATED_CLASSES.items() if related in body.detect
+        }
+        actions.update(dict.fromkeys(self._phrase_classes, "allow"))
         compiled = CompiledRule(
             id=name,
             limits=self._base_limits.override_with(body.limits),
@@ -202,7 +206,7 @@ def _build_phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[Dete
 
 def _to_phrase_pattern(phrase: str) -> str:
     r"""Convert a phrase to a pattern: `act now` becomes `\bact\s+now\b`."""
-    words = phrase.split()
+    words = phrase.translate(str.maketrans(PLAIN_SIGNS)).split()
     first_char, last_char = words[0][0], words[-1][-1]
     pattern = r"\s+".join(re2.escape(word) for word in words)
     # RE2 knows word boundaries only next to ASCII letters and digits.

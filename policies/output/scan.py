@@ -38,7 +38,9 @@ from sluicegate.policies.output.decodings import (
     decode_layer,
 )
 from sluicegate.policies.output.detectors import Detectors, Hit
+from sluicegate.policies.output.labels import SCANNED_NUMBER_MIN, compile_labels
 from sluicegate.policies.output.log_messages import extract_message_layers
+from sluicegate.policies.output.prose import extract_prose_layer
 from sluicegate.policies.output.structured_secrets import find_named_secrets
 from sluicegate.policies.output.tables import extract_table_layer
 from sluicegate.policies.output.text_secrets import find_in_text
@@ -83,11 +85,11 @@ BLOCK_BYTES: Final = 1024
 """Characters are counted once for each block, and not from the start of a text for each finding."""
 NAMED_SECRET: Final = "named_secret"
 """The detector id for secrets that are found by their key names; see `structured_secrets`."""
-_BY_NAME: Final = frozenset({NAMED_SECRET, "assigned_secret", "token_by_key", "random_by_key"})
+_BY_NAME: Final = frozenset(
+    {NAMED_SECRET, "assigned_secret", "token_by_key", "random_by_key", "token_by_word", "uuid_token_by_word"}
+)
 """The detectors that may take a call token for a secret. What any other detector finds is always reported."""
 CREDENTIAL: Final = "credential"
-NUMBER_MIN: Final = 1_000_000
-"""Numbers closer to zero are too short for any class."""
 NUMBER_BITS_MAX: Final = 4096
 FLOAT_EXACT_MAX: Final = 2.0**63
 _NAME_KEYS: Final = ("name", "key", "Name", "Key", "field", "header", "label")
@@ -147,29 +149,33 @@ def scan(
             entries.data = mask_binary_patches(entries.data)
         _search(entries, detectors, limits, tenant, allowed, findings)
         if detectors.detects_by_name:
-            _add_named_secrets(document, entries, findings)
+            _add_named_values(document, entries, findings)
         has_findings_by_name = any(finding.detector in _BY_NAME for finding in findings)
         if keeps_call_tokens and has_findings_by_name and (masked := mask_names(entries.data)) != entries.data:
             # Search again without the names of call tokens. All offsets stay valid, because no length changes.
             entries.data = masked
             remaining = {finding: index for finding, index in findings.items() if finding.detector not in _BY_NAME}
             _search(entries, detectors, limits, tenant, allowed, remaining)
-            _add_named_secrets(mask_names_in_strings(document), entries, remaining)
+            _add_named_values(mask_names_in_strings(document), entries, remaining)
             findings = remaining
     except _LimitExceeded as exceeded:
         return ScanResult(_sort_findings(findings), str(exceeded))
     return ScanResult(_sort_findings(findings))
 
 
-def _add_named_secrets(document: Any, entries: _Entries, findings: dict[Finding, int]) -> None:
-    """Add the secrets that are found by their key names. Raises `_LimitExceeded`."""
+def _add_named_values(document: Any, entries: _Entries, findings: dict[Finding, int]) -> None:
+    """Add the secrets and the personal data that are found by their key names. Raises `_LimitExceeded`."""
     entry_indices: dict[Path, int] = {}
-    for path, start, end in find_named_secrets(document):
+    secrets = (
+        Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end) for path, start, end in find_named_secrets(document)
+    )
+    fields = compile_labels().find_fields(document)
+    for finding in chain(secrets, (Finding(path, False, kind, klass, None, None) for path, kind, klass in fields)):
         if not entry_indices:  # built on first use, because most documents have no such secret
             for index, (container_path, step, _, _) in enumerate(entries.origins):
                 if step is not None:
                     entry_indices[(*container_path, step)] = index
-        findings.setdefault(Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end), entry_indices.get(path, 0))
+        findings.setdefault(finding, entry_indices.get(finding.path, 0))
         entries.check_findings(len(findings))
 
 
@@ -383,7 +389,7 @@ def _format_number(value: Any) -> str:
         value = int(value)
     if not isinstance(value, int):
         raise _LimitExceeded(f"a value of the kind {type(value).__name__}, which JSON does not have")
-    if -NUMBER_MIN < value < NUMBER_MIN:
+    if -SCANNED_NUMBER_MIN < value < SCANNED_NUMBER_MIN:
         return ""
     if value.bit_length() > NUMBER_BITS_MAX:
         raise _LimitExceeded(f"a number of more than {NUMBER_BITS_MAX} bits")
@@ -414,7 +420,7 @@ def _search(
     for layer in layers:  # the list grows while the loop runs
         spend(300 + 2 * len(layer.data) + 10 * layer.data.count(b"\n"))
         candidates_left += limits.candidates_max * (len(layer.data) // BUDGET_BYTES)
-        for hit in _find_layer_hits(layer, detectors, tenant, allowed, entries.words):
+        for source, hit in _find_all_hits(layer, detectors, tenant, allowed, entries.words):
             candidates_left -= 1
             spend(60)
             if isinstance(hit, int):  # the length of a match that a validator rejected
@@ -422,9 +428,9 @@ def _search(
             if candidates_left < 0 or rejected_bytes_left < 0:
                 budget = f"{limits.candidates_max} candidates in {BUDGET_BYTES} bytes"
                 raise _LimitExceeded(f"more than {budget}, or candidates that are too long")
-            if isinstance(hit, int) or layer.is_unchanged(hit.start - NEAR_BYTES, hit.end + NEAR_BYTES):
+            if isinstance(hit, int) or source.is_unchanged(hit.start - NEAR_BYTES, hit.end + NEAR_BYTES):
                 continue
-            for index, finding in entries.locate_hit(hit, *layer.to_original_span(hit.start, hit.end)):
+            for index, finding in entries.locate_hit(hit, *source.to_original_span(hit.start, hit.end)):
                 findings.setdefault(finding, index)
             entries.check_findings(len(findings))
         for child in chain(decode_layer(layer), extract_table_layer(layer), extract_message_layers(layer)):
@@ -441,12 +447,25 @@ def _search(
             layers.append(child)
 
 
+def _find_all_hits(
+    layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str], words: WordCache
+) -> Iterator[tuple[Layer, Hit | int]]:
+    """Yield the hits in a layer and the phrases in its prose, each with the layer that its offsets refer to."""
+    yield from ((layer, hit) for hit in _find_layer_hits(layer, detectors, tenant, allowed, words))
+    for prose in extract_prose_layer(layer) if detectors.phrases.specs else ():
+        hits = detectors.phrases.find_hits(prose.data, tenant, allowed, decoded=layer.parent is not None)
+        yield from ((prose, hit) for hit in hits)
+
+
 def _find_layer_hits(
     layer: Layer, detectors: Detectors, tenant: str | None, allowed: frozenset[str], words: WordCache
 ) -> Iterator[Hit | int]:
-    """Yield the hits of the detectors, then secrets found by name in plain text, then line-wrapped values."""
+    """Yield the hits of the detectors, then values found by their label or name, then line-wrapped values."""
     yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
     if detectors.detects_by_name:
+        # A decoded value may have come from a key, so every hit counts there.
+        labelled = compile_labels().find_hits(layer.data, allowed if layer.parent is None else frozenset())
+        yield from (Hit(*hit) for hit in labelled)
         spans = chain(find_in_text(layer), find_unnamed_passwords(layer, words))
         yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in spans)
         yield from find_wrapped(layer.data)

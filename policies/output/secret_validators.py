@@ -23,6 +23,7 @@ import re
 from collections import Counter
 from typing import Final
 
+from sluicegate.policies.output.label_table import load_label_table
 from sluicegate.policies.output.public_values import is_public_value
 
 Span = tuple[int, int]
@@ -160,11 +161,10 @@ GENERATED_CHARS_MAX: Final = 128
 WORDY_SHARE_MIN: Final = 0.72
 """The share of a value's characters that must be in pronounceable words for `is_wordy` to accept it."""
 RANDOM_CHARS_MIN: Final = 16
-PASSWORD_WORDS: Final = (
-    "password passwords passwd passphrase passphrases passcode pwd pass pw passwort kennwort motdepasse mdp contrasena "
-    "contraseña senha wachtwoord haslo hasło losenord lösenord adgangskode sifre şifre пароль "
-    "密码 密碼 パスワード 비밀번호"
-).split()
+PASSWORD_WORDS: Final = [
+    *(label.replace(" ", "") for label in load_label_table().get_kind("password_by_word").list_labels()),
+    *"passwords passphrases pass pw".split(),  # these name a password in a program, but not in a sentence
+]
 _LABEL_WORDS: Final = frozenset([*PASSWORD_WORDS, "api"])
 _ESCAPE: Final = re.compile(r"\\+u([0-9a-fA-F]{4})")
 r"""Matches a Unicode escape of JSON: `\u00e9`."""

@@ -24,21 +24,25 @@ import re2
 from sluicegate.policies.output.boundaries import find_line_end
 from sluicegate.policies.output.decodings import ENTRY_SEPARATOR, KEY_SEPARATOR, Layer
 from sluicegate.policies.output.drawings import simplify_drawings
+from sluicegate.policies.output.label_table import load_label_table
 from sluicegate.policies.output.secret_validators import GENERATED_CHARS_MAX, Span, is_generated, is_random
 
 HEADER_BYTES_MAX: Final = 2000
 """A longer line is not treated as a header."""
 
-NAME_BYTES_MAX: Final = 24
+NAME_BYTES_MAX: Final = 32
 """How much of the end of a column's name is repeated for each cell. The limit keeps large tables scannable."""
 CELL_BYTES_MIN: Final = 5
 ODD_ROWS_MAX: Final = 2
 """A table continues after this many consecutive rows with too many cells, because a cell may contain the delimiter."""
 
-_SENSITIVE_SUFFIX: Final = (
-    r"(?:ssn|social[ _]?security|tax[ _]?id|phone|mobile?|telefon|tel|fax|passw(?:or)?d|pwd|secret|token|api[ _]?key)"
-    r"(?:[ _]?(?:number|no|nr))?"
-)
+_COLUMN_LABELS: Final = [
+    re.escape(label.strip("*")).replace(r"\ ", "[ _]?")
+    for kind in load_label_table().kinds
+    if kind.in_columns
+    for label in kind.list_labels()
+]
+_SENSITIVE_SUFFIX: Final = rf"(?:{'|'.join(_COLUMN_LABELS)}|secret|token|api[ _]?key)(?:[ _]?(?:number|no|nr))?"
 """Matches the end of a column name that suggests sensitive cells: `ssn`, `phone_number`, `api key`."""
 _SENSITIVE_WORD: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}".encode())
 _HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?(?: ?[,;\t]| *[|\r\n])".encode())
@@ -46,7 +50,7 @@ _HEADER: Final = re2.compile(rf"(?i){_SENSITIVE_SUFFIX}[\"']?(?: ?[,;\t]| *[|\r\
 
 Database clients pad a name to the width of its column, so any number of spaces may precede a bar.
 """
-_SENSITIVE_NAME: Final = re.compile(rb"(?:.*[^A-Za-z]|.*[a-z](?=Passw))?(?i:%b)" % _SENSITIVE_SUFFIX.encode())
+_SENSITIVE_NAME: Final = re2.compile(rf"(?:.*[^A-Za-z])?(?i:{_SENSITIVE_SUFFIX})|.*[a-z]Passw(?i:(?:or)?d)".encode())
 """Matches the name of a sensitive column: `customer_phone`, `UserPassword`, but not `token_count` or `hotel`."""
 _NAME: Final = re.compile(rb"[A-Za-z_\x80-\xff][\w.\x80-\xff-]{0,40}(?: [\w.\x80-\xff-]{1,20}){0,2}|\(index\)")
 """Matches a column name of up to three words, such as `Date of birth`, or the first one of Node's `console.table`."""
@@ -232,8 +236,10 @@ def _read_rows(
         if len(row) == len(names):
             cells += ((names[column], row[column]) for column in columns)
             position, odd_rows = end, 0
-        elif len(row) < len(names) or (not cells and delimiter in b",;") or _HEADER.search(data, start, end + 1):
-            break  # The line is other text, or the header of the next table.
+        elif len(row) < len(names) or (not cells and delimiter in b",;"):
+            break  # The line is other text.
+        elif _HEADER.search(data, start, end + 1) and all(_NAME.fullmatch(data, *cell) for cell in row):
+            break  # The line is the header of the next table.
         else:
             odd_rows += 1
     return cells, position

@@ -43,6 +43,7 @@ from sluicegate.policies.output.secret_validators import (
     password,
     password_in_text,
     password_of_user,
+    random_key,
     raw_key,
     secret,
     secret_by_key,
@@ -386,6 +387,6 @@ VALIDATORS: Final[dict[str, Validator]] = {
     )
 } | {
     f"literal_{validator.__name__}": _require_literal(validator)
-    for validator in (password, password_in_text, secret, secret_by_key, mixed)
+    for validator in (password, password_in_text, secret, secret_by_key, mixed, random_key)
 }
 """Validators by the names that detectors use."""

@@ -29,6 +29,7 @@ from tests.bench import (
     oversight,
     passwords,
     peer,
+    personal_data,
     projection,
     review,
     scale,
@@ -137,6 +138,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "review": lambda _, results, size: review.measure(results, rounds=size.rounds, count=size.intents // 20),
     "cost": lambda _, results, size: cost.measure(results, rounds=size.rounds, count=size.jobs // 2),
     "honest": lambda _, results, size: alterations.measure(results, full=size.rounds > 1),
+    "personal-data": lambda _, results, size: personal_data.measure(results, size.traces),
     "passwords": lambda _, results, size: passwords.measure(results, count=100 if size.rounds > 1 else 1),
     "judgement": lambda _, results, size: shares.measure(results, size.traces, rounds=size.rounds),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
@@ -210,7 +212,10 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, help=f"how often each figure is measured; default {FULL.rounds}")
     _add_age_options(parser)
     parser.add_argument(
-        "--traces", type=Path, metavar="FOLDER", help="recorded runs of agents, for `judgement`, `hooks`"
+        "--traces",
+        type=Path,
+        metavar="FOLDER",
+        help="recorded runs of agents, for `judgement`, `hooks`, `personal-data`",
     )
     parser.add_argument("--model", metavar="PROVIDER:NAME", help="for `oversight`: measure this real model instead")
     options = parser.parse_args()

@@ -15,6 +15,7 @@ from sluicegate.policies.output.detectors import (
     load_builtin_specs,
 )
 from sluicegate.policies.output.policy import collect_custom_detectors
+from sluicegate.policies.output.label_table import Kind, load_label_table
 from sluicegate.policies.output.scan import Finding, scan
 from sluicegate.policies.output.validators import VALIDATORS
 from sluicegate.policies.parsing.faults import PolicyFaults
@@ -42,8 +43,9 @@ def faults(detector: dict[str, Any]) -> str:
 def test_the_shipped_detectors_are_sound() -> None:
     """Every id is there once, every class is one of ours, every validator exists, every class has a detector."""
     specs = load_builtin_specs()
-    assert len({spec.id for spec in specs}) == len(specs)
-    assert {spec.klass for spec in specs} == {*DATA_CLASSES, *PHRASE_CLASSES} - {"foreign_tenant"}
+    rows: list[DetectorSpec | Kind] = [*specs, *load_label_table().kinds]
+    assert len({row.id for row in rows}) == len(rows)
+    assert {row.klass for row in rows} == {*DATA_CLASSES, *PHRASE_CLASSES} - {"foreign_tenant"}
     assert {spec.validator for spec in specs} - {None} <= set(VALIDATORS)
 
 
