@@ -276,6 +276,7 @@ kinds:
       ja: パスワード
       ko: 비밀번호
       other: lösenord, losenord, adgangskode
+    except_after: time
     shapes:
       - pattern: '(?=[!-~]{0,40}?[0-9])[a-z0-9][!#-&*+\--:=?-Z^_a-z~]{5,62}[a-z0-9!#$%*](?=[\s"''`,;<。]|\.(?!\w)|\Z|[^\x00-\x7f])'
         stated: true
@@ -287,20 +288,33 @@ kinds:
     class: credential
     in_columns: false
     labels:
-      en: pin, otp, one time password, one time code, one time passcode
-      de: geheimzahl, einmalpasswort
+      en: pin
+      de: geheimzahl
       fr: code secret, code confidentiel
       es: clave secreta
       nl: pincode
       ru: пин, пин код
       tr: pin kodu*
       ar: الرقم السري
+      ja: 暗証番号
+    shapes: &code_shapes
+      - {pattern: '[0-9]{4,8}{end}', validator: literal_password}
+
+  # An agent receives these codes, as it does call tokens, because they are sent to confirm its next call.
+  - id: one_time_code_by_word
+    class: credential
+    in_columns: false
+    labels:
+      en: otp, one time password, one time code, one time passcode
+      de: einmalpasswort, einmalcode
+      fr: code à usage unique
+      es: código de un solo uso
+      ru: одноразовый код
       hi: ओटीपी
       zh: 验证码, 驗證碼
-      ja: 暗証番号
+      ja: ワンタイムパスワード
       ko: 인증번호
-    shapes:
-      - {pattern: '[0-9]{4,8}{end}', validator: literal_password}
+    shapes: *code_shapes
 
   - id: token_by_word
     class: credential

@@ -110,7 +110,9 @@ class OutputBody(StrictModel):
     """The fields to remove. Give a key to remove it wherever it occurs, or a path from the root such as `$.cost`."""
     detect: dict[ClassName, OutputActionKind] = {}
     """What to do with each class of findings: `allow` it, `redact` the text, `remove` the field, or `quarantine` the
-    whole output. By default, data such as `credential` or `email` is redacted, and phrases are allowed.
+    whole output. By default, data such as `credential` or `email` is redacted, and phrases are allowed. Unless
+    they are listed, `cvv` is treated like `card`, `bank_account` like `iban`, `passport` and `national_id` like `ssn`,
+    and `birth_date` and `address` like `phone`.
     """
     limits: OutputLimits = OutputLimits()
     """Limits for these outputs."""

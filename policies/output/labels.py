@@ -56,9 +56,12 @@ _ENDING: Final = re.compile(rf"(?:(?![A-Z][a-z]){_SPACED_LETTER}){{0,6}}")
 """Matches the grammatical ending of a label with a `*`."""
 _PUNCTUATION: Final = re.compile(
     r"""(?:</?[A-Za-z][^<>]{0,120}>|\\[nrt]|[0-9]{1,2}(?=["']?[:=\x01])|"""
-    r"""\((?![0-9]{1,5}\))|[\s\x01"'`:=#*_<>|\[\]),.?\\№“”„«»「」\uff1a、\u2013\u2014•-])*"""
+    r"""\((?![0-9]{1,5}\))|/(?=[A-Za-z]{2,12}\b)|[^\w(/+$%!;{}\u0900-\u0963]|_)*"""
 )
-"""Matches what separates words: signs, HTML tags, and the number in `Key 1:`. A bracket around an area code stays."""
+"""Matches what separates words: HTML tags, the number in `Key 1:`, and signs that start no value and end no statement.
+
+A bracket around an area code belongs to the value.
+"""
 _BREAK: Final = re.compile(r"[\n?]|\\n|\.\s")
 _STATEMENT: Final = re.compile(r"[:=\x01\uff1a]")
 _WORD: Final = re.compile(rf"[{_UNSPACED}]|{_LETTER}(?:[^\W_{_UNSPACED}]|[\u0900-\u0963'\u2019])*")

@@ -89,6 +89,8 @@ _BY_NAME: Final = frozenset(
     {NAMED_SECRET, "assigned_secret", "token_by_key", "random_by_key", "token_by_word", "uuid_token_by_word"}
 )
 """The detectors that may take a call token for a secret. What any other detector finds is always reported."""
+ONE_TIME_CODE: Final = "one_time_code_by_word"
+"""The row of `labels.yaml` whose values count as call tokens."""
 CREDENTIAL: Final = "credential"
 NUMBER_BITS_MAX: Final = 4096
 FLOAT_EXACT_MAX: Final = 2.0**63
@@ -149,28 +151,34 @@ def scan(
             entries.data = mask_binary_patches(entries.data)
         _search(entries, detectors, limits, tenant, allowed, findings)
         if detectors.detects_by_name:
-            _add_named_values(document, entries, findings)
+            _add_named_values(document, entries, allowed, findings)
         has_findings_by_name = any(finding.detector in _BY_NAME for finding in findings)
         if keeps_call_tokens and has_findings_by_name and (masked := mask_names(entries.data)) != entries.data:
             # Search again without the names of call tokens. All offsets stay valid, because no length changes.
             entries.data = masked
             remaining = {finding: index for finding, index in findings.items() if finding.detector not in _BY_NAME}
             _search(entries, detectors, limits, tenant, allowed, remaining)
-            _add_named_values(mask_names_in_strings(document), entries, remaining)
+            _add_named_values(mask_names_in_strings(document), entries, allowed, remaining)
             findings = remaining
+        if keeps_call_tokens:
+            findings = {finding: index for finding, index in findings.items() if finding.detector != ONE_TIME_CODE}
     except _LimitExceeded as exceeded:
         return ScanResult(_sort_findings(findings), str(exceeded))
     return ScanResult(_sort_findings(findings))
 
 
-def _add_named_values(document: Any, entries: _Entries, findings: dict[Finding, int]) -> None:
+def _add_named_values(document: Any, entries: _Entries, allowed: frozenset[str], findings: dict[Finding, int]) -> None:
     """Add the secrets and the personal data that are found by their key names. Raises `_LimitExceeded`."""
     entry_indices: dict[Path, int] = {}
+    allowed_found: set[str] = set()
     secrets = (
         Finding(path, False, NAMED_SECRET, CREDENTIAL, start, end) for path, start, end in find_named_secrets(document)
     )
     fields = compile_labels().find_fields(document)
     for finding in chain(secrets, (Finding(path, False, kind, klass, None, None) for path, kind, klass in fields)):
+        if finding.klass in allowed_found:
+            continue
+        allowed_found |= allowed & {finding.klass}
         if not entry_indices:  # built on first use, because most documents have no such secret
             for index, (container_path, step, _, _) in enumerate(entries.origins):
                 if step is not None:
@@ -463,8 +471,8 @@ def _find_layer_hits(
     """Yield the hits of the detectors, then values found by their label or name, then line-wrapped values."""
     yield from detectors.find_hits(layer.data, tenant, allowed, decoded=layer.parent is not None)
     if detectors.detects_by_name:
-        # A decoded value may have come from a key, so every hit counts there.
-        labelled = compile_labels().find_hits(layer.data, allowed if layer.parent is None else frozenset())
+        may_be_from_key = layer.kind not in ("", "cells")  # then every hit counts, because keys are logged
+        labelled = compile_labels().find_hits(layer.data, frozenset() if may_be_from_key else allowed)
         yield from (Hit(*hit) for hit in labelled)
         spans = chain(find_in_text(layer), find_unnamed_passwords(layer, words))
         yield from (Hit(NAMED_SECRET, CREDENTIAL, start, end) for start, end in spans)

@@ -14,8 +14,8 @@ from sluicegate.policies.output.detectors import (
     DetectorSpec,
     load_builtin_specs,
 )
-from sluicegate.policies.output.policy import collect_custom_detectors
 from sluicegate.policies.output.label_table import Kind, load_label_table
+from sluicegate.policies.output.policy import collect_custom_detectors
 from sluicegate.policies.output.scan import Finding, scan
 from sluicegate.policies.output.validators import VALIDATORS
 from sluicegate.policies.parsing.faults import PolicyFaults

@@ -76,6 +76,7 @@ def test_every_label_works_in_a_text_and_as_a_field(kind_id: str, value: str) ->
         ("address", "Mon adresse est «12 rue de la Paix» depuis hier."),
         ("address", "住所は«東京都千代田区丸の内1-2-3»です。"),
         ("address", "주소는 «서울시 강남구 테헤란로 152» 입니다"),
+        ("ssn", "SSN/TIN → «856456789»"),
         ("passport", "Passport no. «X12345678» expires soon."),
         ("national_id", "Meu CPF é «123.456.789-09»."),
         ("national_id", "National Insurance number: «QQ 12 34 56 C»"),
@@ -154,6 +155,13 @@ def test_an_agent_keeps_what_its_next_call_needs() -> None:
     assert show({**record, "cvv": "737"}, "agent") == {**record, "cvv": "[REDACTED]"}
 
 
+def test_a_one_time_code_reaches_the_agent_but_no_customer() -> None:
+    """The agent needs the code to confirm its next call. It never needs a PIN."""
+    assert show("Your OTP is: 832135", "agent") == "Your OTP is: 832135"
+    assert show("Your OTP is: 832135") is None
+    assert show("Your PIN is: 8321", "agent") == "Your PIN is: [REDACTED]"
+
+
 def test_a_class_that_a_rule_does_not_name_follows_its_relative() -> None:
     """A policy that was written before these classes existed keeps its intent."""
     detect = {"ssn": "quarantine", "phone": "allow", "birth_date": "remove"}
@@ -184,6 +192,12 @@ def test_addresses_in_a_table_do_not_hide_its_passwords() -> None:
     """A row that contains a label, such as "Street", is no new header."""
     table = "name,home,password\nEve,Hill,tiger42\nAnn,1 Elm Street,Oslo,\nBob,Oak Street,lion1987"
     assert mark(table) == [("credential", "tiger42"), ("credential", "lion1987")]
+
+
+def test_many_allowed_values_do_not_stop_the_scan() -> None:
+    """An agent may read a customer list of any length."""
+    for document in ("id,dob\n" + "1,19800503\n" * 5_500, [{"address": {"zip": 1010, "unit": 1}}] * 3_000):
+        assert show(document, "agent") == document
 
 
 def test_the_search_for_labels_counts_its_work() -> None:
