@@ -206,7 +206,7 @@ def _build_phrase_detectors(klass: str, phrases: Sequence[str]) -> Iterator[Dete
 
 def _to_phrase_pattern(phrase: str) -> str:
     r"""Convert a phrase to a pattern: `act now` becomes `\bact\s+now\b`."""
-    words = phrase.translate(str.maketrans(PLAIN_SIGNS)).split()
+    words = "".join(PLAIN_SIGNS.get(char, char) for char in phrase).split()
     first_char, last_char = words[0][0], words[-1][-1]
     pattern = r"\s+".join(re2.escape(word) for word in words)
     # RE2 knows word boundaries only next to ASCII letters and digits.
