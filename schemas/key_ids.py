@@ -10,10 +10,11 @@ There are three forms:
 - ``<tenant>/<agent>/<yyyy-mm>/quarantine/<job>/<request>`` is the key of a quarantined output. ``<request>`` is 32 hex
   digits of the SHA-256 of the request id. Somebody who may read the job cannot read this output, but the output is
   erased with the job. What a worker returns is encrypted in the same way until it has been reviewed; ``<request>``
-  is then all zeros.
+  is then all zeros. For the texts that a lookup returns it is all `f`.
 - The key id of a workflow's step also ends in ``/run/<agent>/<yyyy-mm>/<job>``, which names the key of the run's
   trigger. Steps hold copies of the trigger's data, so a step's key is derived from both keys. Erasing the trigger then
-  makes every step unreadable at once, and nobody has to find the steps first.
+  makes every step unreadable at once, and nobody has to find the steps first. What a run returns has such a key
+  too, of the agent `ENGINE_AGENT`, until output review releases it under the trigger's key.
 
 All keys of one tenant, agent and month (UTC) form an *erasure unit*.
 """
@@ -29,7 +30,7 @@ from typing import Final
 import msgspec
 
 from sluicegate.schemas.errors import SealingError
-from sluicegate.schemas.ids import WORKFLOW
+from sluicegate.schemas.ids import ENGINE_AGENT, WORKFLOW
 from sluicegate.schemas.key_tree import LEVELS
 
 KEY_ID_CHARS_MAX: Final = 1_000
@@ -41,6 +42,8 @@ MONTHS: Final = re.compile(r"[0-9]{4}-(?:0[1-9]|1[0-2])")
 _REQUEST_DIGITS: Final = 32
 UNREVIEWED: Final = "0" * _REQUEST_DIGITS
 """The request part of the key with which a worker encrypts its output. No approval request has these digits."""
+LOOKED_UP: Final = "f" * _REQUEST_DIGITS
+"""The request part of the key for the texts that a lookup returns. The job's agent cannot get this key."""
 _KEY_ID_PATTERN: Final = re.compile(
     rf"(?P<tenant>[^/]+)/(?P<agent>[^/]+)/(?P<month>{MONTHS.pattern})/"
     rf"(?:(?P<job>[0-9a-f]{{{LEVELS}}})|"
@@ -128,9 +131,30 @@ def to_unreviewed_key_id(job_key_id: str) -> str:
     return job_key_id and msgspec.structs.replace(parse_key_id(job_key_id), request=UNREVIEWED).text
 
 
+def to_lookup_key_id(job_key_id: str) -> str:
+    """Return the id of the key for the texts of a job's lookup; "" if the job is not encrypted. Raises SealingError."""
+    return job_key_id and msgspec.structs.replace(parse_key_id(job_key_id), request=LOOKED_UP).text
+
+
 def to_job_key_id(key_id: str) -> str:
     """Return the id of the job's own key, given that of any of its outputs, or "" for "". Raises SealingError."""
     return key_id and msgspec.structs.replace(parse_key_id(key_id), request="").text
+
+
+def to_run_output_key_id(trigger_key_id: str, at_ms: int) -> str:
+    """Return the id of the key for the unreviewed output of a run. No agent can get this key. Raises SealingError."""
+    trigger = parse_key_id(trigger_key_id)
+    return KeyId(trigger.tenant, ENGINE_AGENT, to_month(at_ms), trigger.job, trigger=trigger).text
+
+
+def to_release_key_id(key_id: str) -> str:
+    """Return the id of the key under which an output is released: its job's, or for a run that of its trigger.
+
+    Raises SealingError.
+    """
+    parsed = parse_key_id(key_id)
+    is_run_output = parsed.agent_id == ENGINE_AGENT
+    return parsed.trigger.text if is_run_output and parsed.trigger is not None else to_job_key_id(key_id)
 
 
 @lru_cache(maxsize=4_096)

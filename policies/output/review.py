@@ -17,7 +17,6 @@ the output is quarantined. A failed review never releases anything.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -35,6 +34,7 @@ from sluicegate.policies.parsing.work import spend_on_json
 from sluicegate.schemas.errors import BadPayload
 from sluicegate.schemas.payload import parse_strict
 from sluicegate.schemas.records import RedactionDetail, SafetyDecision
+from sluicegate.schemas.text_fields import FIELD_NAME
 
 FIELDS_MAX: Final = 1_000
 """How many fields may be redacted; an output with more is quarantined."""
@@ -50,11 +50,6 @@ UNREAD_CLASS: Final = "unread content"
 """No policy can define this class, because its name has a space."""
 NOT_JSON: Final = "Not JSON"
 NOT_CLEAN: Final = "The redacted output still has findings"
-_FIELD_NAME: Final = re.compile(r"(?!.*[0-9]{4})[A-Za-z0-9_@$-]{0,64}")
-"""Matches a key that looks like a programmer's name for a field, such as `order_id`.
-
-Any other key may itself be data, such as a person's name, a file name or an account number.
-"""
 _TYPES: Final[Mapping[type, str]] = {
     dict: "object",
     list: "array",
@@ -129,10 +124,23 @@ def review(
     content will be shown to people or stored.
     Never raises because of ``content``: a failed review gives a quarantine.
     """
-    rule = policy.find_rule(topic, audience)
+    keeps_call_tokens = audience == "agent" and not is_quotation
+    return _review_by_rule(content, policy.find_rule(topic, audience), tenant, policy, keeps_call_tokens)
+
+
+def review_step_output(content: bytes, *, topic: str, tenant: str | None, policy: OutputPolicy) -> Review:
+    """Review an output that only the later steps of a workflow read. It is allowed or held, but never redacted.
+
+    The arguments are those of `review`. Like a model, a step keeps the tokens that its next call needs.
+    """
+    return _review_by_rule(content, policy.find_step_rule(topic), tenant, policy, keeps_call_tokens=True)
+
+
+def _review_by_rule(
+    content: bytes, rule: CompiledRule, tenant: str | None, policy: OutputPolicy, keeps_call_tokens: bool
+) -> Review:
     if tenant == DEFAULT_TENANT:
         tenant = None
-    keeps_call_tokens = audience == "agent" and not is_quotation
     try:
         return _OutputReviewer(content, rule, tenant, policy, keeps_call_tokens).review()
     except _Unreviewable as unreviewable:
@@ -412,7 +420,7 @@ class _OutputReviewer:
         for index, step in enumerate(path):
             if path[: index + 1] in self.sensitive_keys:
                 steps[index] = REDACTED
-            elif isinstance(step, str) and not _FIELD_NAME.fullmatch(step) and not self._is_named_by_rule(step):
+            elif isinstance(step, str) and not FIELD_NAME.fullmatch(step) and not self._is_named_by_rule(step):
                 steps[index] = f"#{ranks[index] + 1}"
         return format_json_path(steps)
 

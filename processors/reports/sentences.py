@@ -114,6 +114,10 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.RequestTitle: "the desk receives the title for request {request_id}",
     ev.RequestTitled: "request {request_id} gets the title of the edited job",
     ev.Compared: f"the gate compares {JOB} with the jobs of other agents",
+    ev.LookupAwaited: f"{JOB} waits for its lookup or its scanners",
+    ev.Lookup: f"pool {{pool}} is asked about {JOB}{{scanner:, for the scanner @}}",
+    ev.LookupAnswer: f"{{worker_id}} answers {{has_failed:with an error }}about {JOB}",
+    ev.PrivateFacts: f"the gate records the facts about {JOB} that agents cannot read",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.state:: the same action is @}}"
     "{same.job_id:, job @}{same.agent_id: of @}",
@@ -136,6 +140,9 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.SignOffRequested: "the model {model_id} has earned the rule {rule}; request {request_id} asks for a sign-off",
     # workflows
     ev.Trigger: "{agent_id} reports {trigger}, to start run {run_id}",
+    ev.RunGranted: f"the workflow engine may start a run for {JOB}",
+    ev.RunOutput: "run {worker_id} returned {output_size_bytes} encrypted bytes",
+    ev.RunOutputReviewed: "output review decides {output_safety_decision} for the output of run {run_id}{reason:: @}",
     ev.RunCommand: "request to {action} run {run_id}{step: from step @}{reason:: @}",
     ev.RunStarted: "run {run_id} of workflow {workflow} starts, by {agent_id}",
     ev.StepChanged: "run {run_id}{step:, step @}: {change}, attempt {attempt}{branch:, continues with @}{reason:: @}",

@@ -44,6 +44,7 @@ Role = Literal[
 # The topics that other modules name, without the prefix of a tenant.
 INTENTS: Final = "job.intents"
 DECISIONS: Final = "job.decisions"
+FACTS: Final = "job.facts"
 STARTS: Final = "job.starts"
 OUTPUTS: Final = "job.outputs"
 RESULTS: Final = "job.results"
@@ -59,6 +60,7 @@ NOTICES: Final = "approval.notices"
 LOGINS: Final = "approval.logins"
 TRIGGERS: Final = "workflow.triggers"
 WORKFLOW_REPLIES: Final = "workflow.replies"
+WORKFLOW_OUTPUTS: Final = "workflow.outputs"
 RUNS: Final = "workflow.runs"
 TIMER_REQUESTS: Final = "timer.requests"
 TIMER_FIRED_PREFIX: Final = "timer.fired."
@@ -176,9 +178,9 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         INTENTS,
         "agent",
-        "agent api workflows",
+        "agent api workflows worker",  # a worker writes only `LookupAnswer`
         "gate keys",
-        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest ConversationEnded",
+        "Intent Withdrawal Reinstatement Answer Confirmation Delivery UserRequest ConversationEnded LookupAnswer",
     ),
     _define_topic(
         DECISIONS,
@@ -187,14 +189,15 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "agent api outputs workflows reviewer web",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded "
-        "DeliveryRecorded UserRequestRecorded",
+        "DeliveryRecorded UserRequestRecorded LookupAwaited",
     ),
+    _define_topic(FACTS, "agent", "gate", "web", "PrivateFacts"),
     _define_topic(
         "job.grants",
         "job (agent for the pool `agent-itself`, and conversation for MCP tools)",
         "gate",
         "worker api",
-        "Grant GrantWithdrawn",
+        "Grant GrantWithdrawn Lookup",
         retention_ms=7 * DAY_MS,
         one_per="pool",
     ),
@@ -212,7 +215,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "outputs",
         "gate agent api",
         "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
-        "Refused Noted",
+        "RunOutputReviewed Refused Noted",
     ),
     _define_topic(INCIDENTS, "agent", "monitor operator", "gate", "Incident"),
     _define_topic(AUTONOMY, "agent", "gate", "reviewer web", "LevelChanged"),
@@ -264,8 +267,13 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(TRIGGERS, "run", "agent operator", "workflows", "Trigger RunCommand"),
     _define_topic(
-        WORKFLOW_REPLIES, "run", "gate outputs", "workflows", "Decision Granted AttemptEnded Closed Refused Result"
+        WORKFLOW_REPLIES,
+        "run",
+        "gate outputs",
+        "workflows",
+        "Decision Granted AttemptEnded Closed Refused Quarantined Result RunGranted GrantWithdrawn RunOutputReviewed",
     ),
+    _define_topic(WORKFLOW_OUTPUTS, "agent", "workflows", "outputs", "RunOutput Progressed"),
     _define_topic(
         RUNS,
         "run",
@@ -336,7 +344,7 @@ APPLICATIONS: Final[dict[str, Application]] = {
         ),
         Application(
             "outputs",
-            (DECISIONS, STARTS, OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
+            (DECISIONS, STARTS, OUTPUTS, WORKFLOW_OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
             RESULTS,
         ),
         Application("desk", (REQUESTS, VERDICTS, DESK_TIMERS), APPROVAL_EVENTS),

@@ -37,13 +37,14 @@ from sluicegate.schemas.events import (
     Held,
     JobOutcome,
     JobState,
+    LookupAwaited,
     Quarantined,
     Reopened,
     Repeated,
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.ids import AGENT_POOL
+from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
 
 __all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome", "get_runner_at_grant"]
 
@@ -175,12 +176,14 @@ def get_runner_at_grant(event: Event, appended_ms: int) -> str | None:
 def _get_gate_state(event: SubmissionEvent) -> JobState | None:
     """The state after an event of the gate; None if the event does not change it."""
     match event:
-        case Held() | Compared():
+        case Held() | Compared() | LookupAwaited():
             return "paused"
         case Decision() if event.decision != "DENY":
             return "queued" if event.asks == "nobody" else "waiting"
         case AttemptLost():
             return "waiting"
+        case Granted() if event.pool == WORKFLOW_POOL:  # nothing can keep the workflow engine from taking this grant
+            return "running"
         case Granted() | Reopened():
             return "queued"
         case Repeated():
