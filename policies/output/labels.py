@@ -56,7 +56,7 @@ _ENDING: Final = re.compile(rf"(?:(?![A-Z][a-z]){_SPACED_LETTER}){{0,6}}")
 """Matches the grammatical ending of a label with a `*`."""
 _PUNCTUATION: Final = re.compile(
     r"""(?:</?[A-Za-z][^<>]{0,120}>|\\[nrt]|[0-9]{1,2}(?=["']?[:=\x01])|"""
-    r"""\((?![0-9]{1,5}\))|/(?=[A-Za-z]{2,12}\b)|[^\w(/+$%!;{}\u0900-\u0963]|_)*"""
+    r"""\((?![0-9]{1,5}\))|/(?=[A-Za-z]{2,12}\b)|[^\w(/+&$%!;{}\u0900-\u0963]|_)*"""
 )
 """Matches what separates words: HTML tags, the number in `Key 1:`, and signs that start no value and end no statement.
 
