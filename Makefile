@@ -227,7 +227,7 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 reference: $(STAMP) ## generate the reference of commands, settings, policy keys and events from the code
 	$(BIN)/python scripts/generate_reference.py
 
-bench: $(DEV_STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; judgement and hooks take TRACES=FOLDER
+bench: $(DEV_STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; those on recorded work take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures power-losses
