@@ -48,6 +48,7 @@ from sluicegate.streams.contract.topics import (
 )
 from sluicegate.streams.keys.identity import (
     API_PRINCIPAL,
+    ENGINE_KIND,
     RECORD_ID,
     STALE_AFTER_MS,
     SignatureCheck,
@@ -385,7 +386,7 @@ class StepContext(Generic[C_co]):
         checked = check_signature(record.headers, topic, record.key, record.value, self._get_input_verifier)
         if checked.principal is None or checked.code is not None:
             return checked.code or "unsigned", checked.message
-        if checked.principal.kind != kind:
+        if checked.principal.kind != kind and (record.topic, checked.principal.kind) != (STARTS, ENGINE_KIND):
             return "wrong_signer", f"signed by `{checked.principal.key_id}`, but only a {kind} may write here"
         return None
 

@@ -34,7 +34,7 @@ from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.schemas.versions import DETECTOR_VERSION
 from sluicegate.streams.contract.step_settings import StepSettings
-from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS, WORKFLOW_REPLIES
+from sluicegate.streams.contract.topics import GRANTS_PREFIX, INTENTS, LOGINS, RESOLUTIONS, STARTS, WORKFLOW_REPLIES
 from sluicegate.streams.control.epochs import Epoch, compute_commitment
 from sluicegate.streams.control.logins import Names, open_names
 from sluicegate.streams.control.state import ControlState, Snapshot
@@ -146,7 +146,7 @@ class Control:
         self.state = state
         self.tenant = tenant
         self.signer = signer
-        """Signs grants, resolutions or logins; only gate and desk have one."""
+        """Signs grants, resolutions, logins or the reports of runs; output review has none."""
         self.keys: Keyring = NoKeyring() if keys is None else keys
         """Encrypts and decrypts envelopes. Raises KeyErased for an erased key."""
         self.names_key = names_key
@@ -325,13 +325,13 @@ class Control:
         return self._masters[renewals]
 
     def get_signer(self, topic: str, key: str) -> Signer | None:
-        """Return the signer for an output record. Only grants, resolutions, logins and workflows' intents have one."""
+        """Return the signer for an output record, or None if records of its kind are not signed."""
         if topic == INTENTS:
             return self.agent_key(key)
         if topic == WORKFLOW_REPLIES and key.startswith(CALLED_RUN) and self._masters:  # the gate's grant of a run
             return self.agent_key(ENGINE_AGENT)
         # The desk signs resolutions, because they let jobs run.
-        return self.signer if topic in (RESOLUTIONS, LOGINS) or topic.startswith(GRANTS_PREFIX) else None
+        return self.signer if topic in (RESOLUTIONS, LOGINS, STARTS) or topic.startswith(GRANTS_PREFIX) else None
 
     def get_verifier(self, key_id: str, at_ms: int | None = None) -> Verifier | None:
         """Return the verifier of a key id, or None if nobody may sign under it.

@@ -14,7 +14,7 @@ import msgspec
 
 from sluicegate.processors.base.replies import forward_to_run
 from sluicegate.processors.outputs.review import on_output
-from sluicegate.processors.outputs.state import Attempt, OutputsContext
+from sluicegate.processors.outputs.state import Attempt, OutputsContext, entry_name
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import Event, Output, Quarantined, Result, RunOutput, RunOutputReviewed
 from sluicegate.schemas.ids import WORKFLOW, WORKFLOW_POOL, to_result_id
@@ -37,6 +37,9 @@ def review_run_output(ctx: OutputsContext, event: RunOutput, attempt: Attempt) -
 
 def review_without_job(ctx: OutputsContext, event: RunOutput) -> None:
     """Review the output of a run that a trigger has started."""
+    if ctx.get(entry_name(event.job_id), Attempt) is not None:
+        ctx.note("output", "repeated: this run's output was already reviewed")
+        return
     starter = event.ancestors[0]
     attempt = Attempt(
         phase="started",

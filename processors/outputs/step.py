@@ -10,7 +10,7 @@ An output is released only if it belongs to a grant and has been reviewed. A typ
 
 If the lease expires, the attempt ends as lost, and the gate decides whether the job runs again.
 
-The inputs come from several topics, so they can arrive in any order. A worker's event that arrives before its grant or
+The inputs come from three topics, so they can arrive in any order. A worker's event that arrives before its grant or
 start is *parked* until that arrives. If it does not arrive in time, the event is refused.
 """
 
@@ -70,17 +70,9 @@ from sluicegate.schemas.events import (
     TimerRequest,
 )
 from sluicegate.schemas.ids import AGENT_POOL, CALLED_RUN, WORKFLOW_POOL, derive_id
-from sluicegate.streams.contract.topics import (
-    DECISIONS,
-    OUTPUTS,
-    OUTPUTS_TIMERS,
-    RESOLUTIONS,
-    RESULTS,
-    STARTS,
-    WORKFLOW_OUTPUTS,
-)
+from sluicegate.streams.contract.topics import DECISIONS, OUTPUTS, OUTPUTS_TIMERS, RESOLUTIONS, RESULTS, STARTS
 from sluicegate.streams.control.scopes import Revocation
-from sluicegate.streams.keys.identity import KEY_ID, MEMBER_SEPARATOR, parse_principal
+from sluicegate.streams.keys.identity import ENGINE_KIND, KEY_ID, MEMBER_SEPARATOR, parse_principal
 from sluicegate.streams.views.jobs import get_runner_at_grant
 
 START_GRACE_MS: Final = 60_000
@@ -243,16 +235,15 @@ def _unpark(ctx: OutputsContext, job_id: str, attempt: Attempt) -> None:
 def on_worker(ctx: OutputsContext, event: WorkerEvent) -> None:
     """Handle a worker's event that has just arrived, as opposed to one that was parked."""
     key_id = dict(ctx.record.headers).get(KEY_ID, b"").decode()
-    pool = parse_principal(key_id)[1] if MEMBER_SEPARATOR in key_id else ""
-    on_worker_event(ctx, event, ctx.record.timestamp_ms, pool)
-
-
-def on_run_event(ctx: OutputsContext, event: RunOutput | Progressed) -> None:
-    """Handle an event of the workflow engine, which is the worker of the jobs that start a workflow."""
-    if isinstance(event, RunOutput) and event.ancestors:
+    kind, name = parse_principal(key_id)
+    if kind == ENGINE_KIND and isinstance(event, RunOutput) and event.ancestors:
         runs.review_without_job(ctx, event)
-    else:
+    elif kind == ENGINE_KIND:  # the workflow engine is the worker of the jobs that start a workflow
         on_worker_event(ctx, event, ctx.record.timestamp_ms, WORKFLOW_POOL)
+    elif isinstance(event, RunOutput):  # it chooses the rule by which it is reviewed
+        refuse(ctx, event, "wrong_signer", "only the workflow engine can report the output of a run")
+    else:
+        on_worker_event(ctx, event, ctx.record.timestamp_ms, name if MEMBER_SEPARATOR in key_id else "")
 
 
 def on_worker_event(ctx: OutputsContext, event: WorkerEvent, appended_ms: int, pool: str) -> None:
@@ -672,9 +663,7 @@ def on_unprocessable(ctx: OutputsContext, event: Event | None, code: str, messag
 
 HANDLERS: Final[Handlers[OutputsState]] = {
     (DECISIONS, Granted): on_granted,
-    **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS if kind is not RunOutput},
-    (WORKFLOW_OUTPUTS, RunOutput): on_run_event,
-    (WORKFLOW_OUTPUTS, Progressed): on_run_event,
+    **{(OUTPUTS if kind is Output else STARTS, kind): on_worker for kind in WORKER_EVENTS},
     (RESOLUTIONS, Resolution): on_resolution,
     (OUTPUTS_TIMERS, TimerFired): on_timer,
 }

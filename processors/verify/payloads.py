@@ -66,9 +66,9 @@ from sluicegate.streams.contract.topics import (
     OUTPUTS,
     REQUESTS,
     RESULTS,
-    WORKFLOW_OUTPUTS,
+    STARTS,
 )
-from sluicegate.streams.keys.identity import get_signed_ms
+from sluicegate.streams.keys.identity import ENGINE_KIND, KEY_ID, get_signed_ms
 from sluicegate.streams.log.scratch import DiskDict, StoredRecords
 
 CHANGES_BYTES_MAX: Final = 4_000_000
@@ -246,7 +246,7 @@ class Replayer:
         self._requests: DiskDict[str, ApprovalRequest] = DiskDict(str, ApprovalRequest)
         self._intents: DiskDict[tuple[str, int], Intent] = DiskDict(tuple[str, int], Intent)
         """The intents of workflows, by job id and the time of the step. A refused one is sent again later."""
-        self._run_outputs: DiskDict[str, RunOutput] = DiskDict(str, RunOutput)
+        self._run_outputs: DiskDict[tuple[str, int], RunOutput] = DiskDict(tuple[str, int], RunOutput)
         self._asked_hashes: DiskDict[tuple[str, int, str], str] = DiskDict(tuple[str, int, str], str)
 
     @cached_property
@@ -309,17 +309,20 @@ class Replayer:
         """Index the records from which recorded answers are taken. This runs once, when a step first needs them."""
         if self._indexed:
             return
-        for record in self._records.iter_records(INTENTS, REQUESTS, WORKFLOW_OUTPUTS):
+        for record in self._records.iter_records(INTENTS, REQUESTS):
             event = self._codec.decode_or_none(record.value)
             if isinstance(event, Intent):
                 if record.key.startswith(WORKFLOW.encode()):
                     self._intents.setdefault((event.job_id, get_signed_ms(record.headers)), event)
             elif isinstance(event, ApprovalRequest) and event.kind in ("output", "step"):
                 self._requests[event.request_id] = event
-            elif isinstance(event, RunOutput) and record.topic == WORKFLOW_OUTPUTS:
-                self._run_outputs.setdefault(event.worker_id, event)
             elif isinstance(event, Relay) and event.question is not None and record.topic == REQUESTS and event.job_id:
                 self._asked_hashes[event.agent_id, event.question.seq, event.to_key] = event.question.call_hash
+        for record in self._records.iter_records(STARTS):
+            if dict(record.headers).get(KEY_ID, b"").startswith(ENGINE_KIND.encode()):
+                event = self._codec.decode_or_none(record.value)
+                if isinstance(event, RunOutput):
+                    self._run_outputs.setdefault((event.worker_id, get_signed_ms(record.headers)), event)
         self._indexed = True
 
     def _get_asked_hash(self, question: tuple[str, int, str]) -> str:
@@ -351,7 +354,7 @@ class Replayer:
         lacks_key = self._keys.was_withheld or "master_key" in first.assumed
         matches = self._matches_journal(step, first, group)
         if matches and first.erased and step.processor.name == "workflows":
-            matches = self._has_recorded_contents(first)
+            matches = self._has_recorded_contents(first, events[0].at_ms)
         is_output_removed = not matches and self._is_output_removed(step, source, group)
         # This includes a newer version. That is a fault already, and recomputing its findings would add false faults.
         has_other_detectors = replay.detector_version != DETECTOR_VERSION and any(
@@ -463,7 +466,7 @@ class Replayer:
                 return False
         return True
 
-    def _has_recorded_contents(self, rerun: RerunResult) -> bool:
+    def _has_recorded_contents(self, rerun: RerunResult, at_ms: int) -> bool:
         """Check whether the intents, requests and outputs of a workflow's step have the contents that the log has.
 
         A run continues without a value that was erased, so its journal is the same before and after the erasure. Only
@@ -472,7 +475,7 @@ class Replayer:
         self._build_index()
         for output in rerun.outputs:
             event = self._codec.decode(output.value)
-            if isinstance(event, RunOutput) and event != self._run_outputs.get(event.worker_id):
+            if isinstance(event, RunOutput) and event != self._run_outputs.get((event.worker_id, at_ms)):
                 return False
             recorded: Intent | ApprovalRequest | None
             if isinstance(event, Intent):

@@ -49,7 +49,7 @@ class RecordedAnswers(RecordedReading):
         events: The journal events of the input.
         requests: Approval requests, by their id.
         intents: The intents of workflows, by job id and the time of their step in ms.
-        run_outputs: What runs have sent to output review, by run id.
+        run_outputs: What runs have sent to output review, by run id and the time of their step in ms.
     """
 
     def __init__(
@@ -57,7 +57,7 @@ class RecordedAnswers(RecordedReading):
         events: Sequence[ev.Event],
         requests: Mapping[str, ev.ApprovalRequest],
         intents: Mapping[tuple[str, int], ev.Intent],
-        run_outputs: Mapping[str, ev.RunOutput],
+        run_outputs: Mapping[tuple[str, int], ev.RunOutput],
     ) -> None:
         super().__init__(events)
         self._requests = requests
@@ -205,7 +205,7 @@ class RecordedAnswers(RecordedReading):
 
     def _find_run_output(self, ctx: RunContext) -> returns.SealedOutput | None:
         self.used_recorded = True
-        if (sent := self._run_outputs.get(ctx.key)) is None:
+        if (sent := self._run_outputs.get((ctx.key, ctx.at_ms))) is None:
             return None
         return returns.SealedOutput(sent.output, sent.output_hash, sent.output_size_bytes, sent.reviewed_as is not None)
 

@@ -20,7 +20,7 @@ from sluicegate.processors.outputs.state import RUN_LEASE_MS
 from sluicegate.processors.workflows.state import CLEANUP_TIMER, CallingJob, LoadedRun, RunContext
 from sluicegate.schemas.events import Progressed, RunGranted
 from sluicegate.schemas.ids import ENGINE_AGENT, derive_id
-from sluicegate.streams.contract.topics import WORKFLOW_OUTPUTS
+from sluicegate.streams.contract.topics import STARTS
 
 RENEWAL_MS: Final = RUN_LEASE_MS // 3
 
@@ -59,5 +59,5 @@ def renew_lease(loaded: LoadedRun, job: CallingJob) -> None:
     event = Progressed(
         job_id=job.job_id, agent_id=agent_id, grant_id=job.grant_id, attempt=job.attempt, worker_id=ctx.key
     )
-    ctx.send(WORKFLOW_OUTPUTS, agent_id, event, derive_id("progressed", job.grant_id, ctx.state.seq))
+    ctx.send(STARTS, agent_id, event, derive_id("progressed", job.grant_id, ctx.state.seq))
     set_renewal_timer(ctx)

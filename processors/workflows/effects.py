@@ -10,7 +10,7 @@ The state machine only lists *effects*. `apply_effects` turns each of them into 
     EndRun         the run's output for review, and RunEnded (`returns.py`)
 
 A run's intents pass the gate like any others. Their context shows reviewers the whole chain: who began the run, with
-which payload, and the reviewed result of each earlier step.
+which payload, and the result of each earlier step.
 """
 
 from __future__ import annotations

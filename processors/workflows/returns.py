@@ -24,7 +24,7 @@ from sluicegate.schemas.events import Ancestor, RunEnded, RunOutput, RunOutputRe
 from sluicegate.schemas.ids import ENGINE_AGENT, WORKFLOW, derive_id, to_result_id
 from sluicegate.schemas.key_ids import to_run_output_key_id
 from sluicegate.schemas.payload import NONE, hash_payload
-from sluicegate.streams.contract.topics import WORKFLOW_OUTPUTS
+from sluicegate.streams.contract.topics import STARTS
 
 LOST_RECORDS_WARNING: Final = "the log has lost records, so this run may have gone further than it shows; check by hand"
 NOT_RUN: Final = "NotRun"
@@ -114,13 +114,13 @@ def _send_result(loaded: LoadedRun, agent_id: str, job: CallingJob, output: Seal
             user_source=start.user_source,
         )
         event.ancestors = [starter, *start.ancestors]
-    loaded.ctx.send(WORKFLOW_OUTPUTS, agent_id, event, derive_id("output", job.grant_id))
+    loaded.ctx.send(STARTS, agent_id, event, derive_id("output", job.grant_id))
 
 
 def send_not_run(ctx: RunContext, agent_id: str, job: CallingJob, payload: Sealed, message: str) -> None:
     """End a granted job whose run cannot start, with an output that says that nothing has run."""
     output = ctx.control.read_sealed(seal_output, ctx, payload, {"error": {"type": NOT_RUN, "message": message}})
-    ctx.send(WORKFLOW_OUTPUTS, agent_id, _build_event(ctx, agent_id, job, output), derive_id("output", job.grant_id))
+    ctx.send(STARTS, agent_id, _build_event(ctx, agent_id, job, output), derive_id("output", job.grant_id))
 
 
 def _build_event(ctx: RunContext, agent_id: str, job: CallingJob, output: SealedOutput) -> RunOutput:

@@ -309,9 +309,7 @@ def on_command(ctx: RunContext, event: RunCommand) -> None:
         _refuse(ctx, event, "repeated", f"command `{event.command_id[:80]}` was already carried out")
         return
     if event.action == "retry" and loaded.start.job is not None:
-        _refuse(
-            ctx, event, "not_now", "the agent that called this run has its result; let it call the tool again"
-        )
+        _refuse(ctx, event, "not_now", "the agent that called this run has its result; let it call the tool again")
         return
     machine = _build_state_machine(loaded)
     reason = None if is_own_cancel else event.reason  # an agent's text is never used as a reason

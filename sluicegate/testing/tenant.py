@@ -71,7 +71,8 @@ OPERATOR: Final = Ed25519Signer("operator/test", hashlib.sha256(b"operator").dig
 GATE: Final = Ed25519Signer("gate/gate", hashlib.sha256(b"gate").digest())
 DESK: Final = Ed25519Signer("desk/desk", hashlib.sha256(b"desk").digest())
 WORKERS: Final = Ed25519Signer("pool/default", hashlib.sha256(b"pool").digest())
-SERVICES: Final = {signer.key_id: Ed25519Verifier(signer.public()) for signer in (GATE, DESK, WORKERS)}
+ENGINE: Final = Ed25519Signer("workflows/workflows", hashlib.sha256(b"workflows").digest())
+SERVICES: Final = {signer.key_id: Ed25519Verifier(signer.public()) for signer in (GATE, DESK, WORKERS, ENGINE)}
 """The keys whose resolutions and reports the steps accept."""
 SIGNERS: Final = {"desk": DESK, "pool": WORKERS}
 """The test key for each role that `REQUIRED_SIGNERS` names."""
@@ -129,7 +130,7 @@ class ControlSource:
     def __init__(self, tenant: Tenant, processor: str) -> None:
         self._tenant = tenant
         self._has_master = processor in ("gate", "workflows")
-        self._signer = {"gate": tenant.gate_key, "desk": DESK}.get(processor)
+        self._signer = {"gate": tenant.gate_key, "desk": DESK, "workflows": ENGINE}.get(processor)
         self._cached: Control | None = None
 
     def current(self) -> Control:

@@ -15,7 +15,7 @@ Secret = Literal["agent_master", "epoch_keys", "names_key", "payload_keys", "sig
 - `epoch_keys` draw the samples for audits.
 - `names_key` decrypts the names in logins.
 - `payload_keys` encrypt and decrypt payloads.
-- `signing_key` signs the events that let a job run.
+- `signing_key` signs the events that let a job run, and the reports of workflow runs.
 """
 
 
@@ -52,7 +52,7 @@ SERVICES: Final = {
         Service("gate", _STEP, 1, ("agent_master", "epoch_keys", "payload_keys", "signing_key")),
         Service("outputs", _STEP, 2, ("payload_keys",)),
         Service("desk", _STEP, 3, ("epoch_keys", "names_key", "signing_key")),
-        Service("workflows", _STEP, 4, ("agent_master", "payload_keys")),
+        Service("workflows", _STEP, 4, ("agent_master", "payload_keys", "signing_key")),
         Service("timers", "processors.run:start_timers", 5),
         Service("oversight", "processors.run:start_oversight", 6, ("names_key",)),
         Service("keys", "processors.run:start_keys", 7, ("agent_master", "names_key")),

@@ -59,7 +59,6 @@ NOTICES: Final = "approval.notices"
 LOGINS: Final = "approval.logins"
 TRIGGERS: Final = "workflow.triggers"
 WORKFLOW_REPLIES: Final = "workflow.replies"
-WORKFLOW_OUTPUTS: Final = "workflow.outputs"
 RUNS: Final = "workflow.runs"
 TIMER_REQUESTS: Final = "timer.requests"
 TIMER_FIRED_PREFIX: Final = "timer.fired."
@@ -202,9 +201,10 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     _define_topic(
         STARTS,
         "agent",
-        "worker api",
+        "worker api workflows",
         "outputs",
-        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached",
+        # `RunOutput` is not on `job.outputs`, because `verify` recomputes it and so needs it forever.
+        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached RunOutput",
     ),
     _define_topic(OUTPUTS, "agent", "worker api", "outputs", "Output", retention_ms=30 * DAY_MS),
     _define_topic(
@@ -271,7 +271,6 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "workflows",
         "Decision Granted AttemptEnded Closed Refused Quarantined Result RunGranted GrantWithdrawn RunOutputReviewed",
     ),
-    _define_topic(WORKFLOW_OUTPUTS, "agent", "workflows", "outputs", "RunOutput Progressed"),
     _define_topic(
         RUNS,
         "run",
@@ -342,7 +341,7 @@ APPLICATIONS: Final[dict[str, Application]] = {
         ),
         Application(
             "outputs",
-            (DECISIONS, STARTS, OUTPUTS, WORKFLOW_OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
+            (DECISIONS, STARTS, OUTPUTS, RESOLUTIONS, OUTPUTS_TIMERS),
             RESULTS,
         ),
         Application("desk", (REQUESTS, VERDICTS, DESK_TIMERS), APPROVAL_EVENTS),

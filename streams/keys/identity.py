@@ -42,6 +42,8 @@ RECORD_ID: Final = "ce_id"
 API_KEY_ID: Final = "sg_api_key_id"
 API_SIGNATURE: Final = "sg_api_signature"
 """The second signature of an agent's record, with which the agent API says that it has authenticated the end user."""
+ENGINE_KIND: Final = "workflows"
+"""The kind of principal of the workflow engine, which reports on runs as a worker does on jobs."""
 API_PRINCIPAL: Final = f"pool/{AGENT_POOL}"
 STALE_AFTER_MS: Final = 24 * 60 * 60 * 1000
 """Maximum time between issue and append; older records are refused."""
@@ -54,7 +56,19 @@ MEMBER_SEPARATOR: Final = "#"
 """In a key id, separates the principal from the enrolled member that signs for it."""
 
 PrincipalKind = Literal[
-    "agent", "person", "operator", "oversight", "monitor", "gate", "desk", "pool", "web", "log", "model", "projector"
+    "agent",
+    "person",
+    "operator",
+    "oversight",
+    "monitor",
+    "gate",
+    "desk",
+    "pool",
+    "web",
+    "log",
+    "model",
+    "projector",
+    "workflows",
 ]
 
 

@@ -21,7 +21,7 @@ def normalise(output: str) -> str:
     return re.sub(r"v1:[0-9a-f]{6}", "v1:HASH", " ".join(output.split()))
 
 
-@pytest.mark.parametrize(("page", "count"), [("commands-and-targets", 7), ("workflows", 4), ("handing-on", 1)])
+@pytest.mark.parametrize(("page", "count"), [("commands-and-targets", 7), ("workflows", 5), ("handing-on", 1)])
 def test_examples_print_what_the_guide_shows(page: str, count: int, tmp_path: Path) -> None:
     """Each command or program runs in a folder with the guide's files. `count` of them are followed by their output."""
     guide = ROOT / f"docs/guides/{page}.md"

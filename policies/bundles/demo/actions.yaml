@@ -65,7 +65,7 @@ actions:
 
   - topics: ["job.support.assess"]
     risk_tags: [read]
-    audience: agent     # its output goes to the workflow that asked, not to a customer
+    audience: agent     # its output is for a model, not for a customer
     retry: safe
 
   - topics: ["job.kb.*"]

@@ -32,7 +32,7 @@ actions:
   # Looking up, testing and drafting change nothing.
   - topics: ["job.*.look-up", "job.*.test", "job.*.draft", "job.*.check"]
     risk_tags: [read]
-    audience: agent     # the next step works on with it, so it keeps addresses and accounts
+    audience: agent     # a model works on with it, so it keeps addresses and accounts
     retry: safe
     reversible: true
 

@@ -49,3 +49,8 @@ rules:
     match: { topics: ["job.*.look-up", "job.*.test", "job.*.draft", "job.*.check"], risk_tags_only: [read] }
     decision: allow
     reason: "Reading, testing and drafting change nothing"
+
+  - id: pass-calls-of-workflows
+    match: { topics: ["job.workflow.*"] }
+    decision: allow
+    reason: "Starting a workflow changes nothing; each of its steps is judged"

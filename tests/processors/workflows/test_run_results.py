@@ -227,6 +227,17 @@ def test_a_worker_cannot_report_the_result_of_a_run(make_shop: MakeShop) -> None
     assert (shop.read_result(), shop.last("job.results", ev.Refused).code) == ("pending", "wrong_signer")
 
 
+def test_a_worker_cannot_choose_the_rule_for_its_output(make_shop: MakeShop) -> None:
+    """Only the workflow engine can send a `RunOutput`, with or without a job."""
+    shop = make_shop()
+    shop.call("trigger")
+    shop.complete({})
+    forged = msgspec.structs.replace(shop.last("job.starts", ev.RunOutput), job_id="other/result")
+    shop.write_unsigned("job.starts", forged.agent_id, forged)  # it gets the signature of a pool
+    assert shop.last("job.results", ev.Refused).code == "wrong_signer"
+    assert len(shop.events("job.results", ev.RunOutputReviewed)) == 1
+
+
 def test_the_gate_denies_an_agent_or_a_workflow_that_may_not_call_it(make_shop: MakeShop) -> None:
     """`agents` applies to a call as it does to a trigger, and workflows cannot call each other without end."""
     loop = "{ name: loop, trigger: loop, steps: { again: { type: action, topic: job.workflow.loop } } }"
@@ -322,7 +333,7 @@ def test_the_test_kit_calls_a_workflow_with_submit() -> None:
     """The job has the request of the run's approval, and then the run's result."""
     rules = "rules: [{ id: all, match: { topics: ['job.*'] }, decision: allow }]"
     gate = Gate({"pay.yaml": FILES["pay.yaml"], "rules.yaml": rules}, agents=["deployer"], reviewers=["ken"])
-    gate.handles("job.support.*")(lambda call: {"ok": True})
+    gate.handles("job.support.*")(lambda _: {"ok": True})
     job = gate.submit(TOOL, {})
     assert job.state == "running"
     gate.approve(job, by="ken")

@@ -28,7 +28,7 @@ def make_gate(found: Any, output_policy: str = "") -> tuple[Gate, list[Any]]:
     """Return a gate whose first step returns ``found``, and the payloads with which the second step has run."""
     files = {"flow.yaml": FLOW, "rules.yaml": ALLOW} | ({"output-policy.yaml": output_policy} if output_policy else {})
     gate, paid = Gate(files, agents=["bot"], reviewers=["ken"]), []
-    gate.handles("job.order.find")(lambda call: found)
+    gate.handles("job.order.find")(lambda _: found)
 
     @gate.handles("job.refund.pay")
     def pay(call: Any) -> dict[str, Any]:
@@ -108,7 +108,7 @@ def test_the_time_limit_stops_while_a_person_holds_the_output() -> None:
     gate, paid = make_gate(SECRET)
     run = gate.start("work.wanted")
     gate.advance(minutes=5)
-    assert run.outcome is None
+    assert not gate.events(ev.RunEnded)
     gate.approve(run, by="ken", choice="release")
     assert (run.outcome, paid) == ("completed", [SECRET])
 
@@ -117,6 +117,6 @@ def test_the_articles_workflow_refunds_a_vip() -> None:
     """The word in the analysis neither holds nor fails the refund."""
     files = {"flow.yaml": (ARTICLE / "refund-workflow.yaml").read_text(), "rules.yaml": ALLOW}
     gate = Gate(files, agents=["bot"], reviewers=["ken"])
-    gate.handles("job.support.analyze-refund")(lambda call: {"amount": 45, "prior_refunds": 0, "tier": "VIP"})
-    gate.handles("job.support.process-refund", limits={"max_amount_usd": "amount"})(lambda call: {})
+    gate.handles("job.support.analyze-refund")(lambda _: {"amount": 45, "prior_refunds": 0, "tier": "VIP"})
+    gate.handles("job.support.process-refund", limits={"max_amount_usd": "amount"})(lambda _: {})
     assert gate.start("support.refund.requested", {"order": "o-1"}).outcome == "completed"

@@ -208,7 +208,7 @@ class Checker:
         claimed |= {e["grant_id"] for _, e in self.events("RunGranted", "workflow.replies")}
         started = accepted & (claimed | {e["grant_id"] for _, e in self.events("Started")})
         outputs = {(e["grant_id"], e["output_hash"]) for _, e in self.events("Output")}
-        outputs |= {(e["grant_id"], e["output_hash"]) for _, e in self.events("RunOutput", "workflow.outputs")}
+        outputs |= {(e["grant_id"], e["output_hash"]) for _, e in self.events("RunOutput")}
         done: Counter[str] = Counter()
         for record, event in self.events("Result", "job.results"):
             done[event["grant_id"]] += 1

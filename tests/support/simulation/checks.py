@@ -129,6 +129,7 @@ class Checks:
         if record.topic == DECISIONS and isinstance(event, ev.Journal):
             self._check_gate_event(event)
         self._check_probes_and_model(record, event)
+        self._check_workflow_event(record, event)
         match event:
             case ev.DeadLetter(cause=cause):
                 is_garbage = (cause.topic, cause.partition, cause.offset) in self._truth.garbage
@@ -155,6 +156,9 @@ class Checks:
                 self._permit_ends[event.permit_id] = event.cause
             case ev.AuditDrawn():
                 self._check_named_approvers(event)
+
+    def _check_workflow_event(self, record: Record, event: ev.Event | None) -> None:
+        match event:
             case ev.RunStarted():
                 self.open_runs.add(event.run_id)
                 if event.calling_job_id is not None:

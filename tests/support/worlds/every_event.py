@@ -122,6 +122,22 @@ def cancelled() -> World:
     return world
 
 
+def with_workflows() -> World:
+    """A run that is cancelled, one that completes, and one that an agent calls as a tool."""
+    flow = WorkflowWorld()
+    flow.begin("r1")
+    flow.begin("r1")
+    flow.begin("r1", payload={"order": "B-1"})
+    flow.send_run_command("r1", "pause")
+    flow.send_run_command("r1", "cancel")
+    flow.begin("r2")
+    flow.work("r2", "analyze", {"amount": 45, "prior_refunds": 0})
+    flow.work("r2", "process", {})
+    flow.submit("j1", "job.workflow.customer-refund")
+    flow.decide("j1", "approve")
+    return flow
+
+
 def build_worlds() -> list[World]:
     """Return worlds whose logs together contain every class in `CLASSES`."""
     jobs = World()
@@ -159,18 +175,6 @@ def build_worlds() -> list[World]:
     desk.send_handling("escalate", "r1", "ann", note="too large for us")
     desk.alarm()
 
-    flow = WorkflowWorld()
-    flow.begin("r1")
-    flow.begin("r1")
-    flow.begin("r1", payload={"order": "B-1"})
-    flow.send_run_command("r1", "pause")
-    flow.send_run_command("r1", "cancel")
-    flow.begin("r2")
-    flow.work("r2", "analyze", {"amount": 45, "prior_refunds": 0})
-    flow.work("r2", "process", {})
-    flow.submit("j1", "job.workflow.customer-refund")
-    flow.decide("j1", "approve")
-
     twice = World(payments(TWICE))
     pay(twice, "j1")
     pay(twice, "j2")
@@ -182,7 +186,7 @@ def build_worlds() -> list[World]:
         trusted,
         again,
         desk,
-        flow,
+        with_workflows(),
         twice,
         edited(),
         troubled(),

@@ -35,3 +35,7 @@ cases:
   - name: what no rule names waits
     intent: { topic: job.records.move, agent_id: helpdesk }
     expect: { decision: REQUIRE_APPROVAL, rules: [default/default] }
+
+  - name: an agent may call a workflow as a tool
+    intent: { topic: job.workflow.refund, agent_id: helpdesk }
+    expect: { decision: ALLOW, rules: [work/pass-calls-of-workflows] }
