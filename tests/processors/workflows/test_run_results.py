@@ -234,6 +234,7 @@ def test_a_worker_cannot_choose_the_rule_for_its_output(make_shop: MakeShop) -> 
     shop.complete({})
     forged = msgspec.structs.replace(shop.last("job.starts", ev.RunOutput), job_id="other/result")
     shop.write_unsigned("job.starts", forged.agent_id, forged)  # it gets the signature of a pool
+    shop.run()
     assert shop.last("job.results", ev.Refused).code == "wrong_signer"
     assert len(shop.events("job.results", ev.RunOutputReviewed)) == 1
 
