@@ -206,7 +206,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         "worker api workflows",
         "outputs",
         # `RunOutput` is not on `job.outputs`, because `verify` recomputes it and so needs it forever.
-        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached RunOutput",
+        "Started Lapsed GrantRefused Progressed Ended StopAnswered Breached LookupAnswer RunOutput",
     ),
     _define_topic(OUTPUTS, "agent", "worker api", "outputs", "Output", retention_ms=30 * DAY_MS),
     _define_topic(
