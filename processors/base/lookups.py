@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from sluicegate.schemas.ids import AGENT_POOL
-from sluicegate.streams.keys.identity import MEMBER_SEPARATOR, parse_principal
+from sluicegate.streams.keys.identity import ENGINE_KIND, MEMBER_SEPARATOR, parse_principal
 
 FIRST_WAIT_MS: Final = 1_000
 """The time for an answer begins when a first timer of this length has fired.
@@ -23,5 +23,7 @@ def may_answer_for(key_id: str, pool: str) -> bool:
     As with the reports about an attempt, a worker's key from the run folder counts for every pool, and the key of an
     enrolled host only for its own. The agent API's key never counts for workers.
     """
-    name = parse_principal(key_id)[1]
+    kind, name = parse_principal(key_id)
+    if kind == ENGINE_KIND:  # it may write to the workers' topic, but only about its own runs
+        return False
     return name == pool or (MEMBER_SEPARATOR not in key_id and name != AGENT_POOL)

@@ -11,12 +11,14 @@ from typing import Any
 import msgspec
 import pytest
 
+from sluicegate.processors.base.lookups import may_answer_for
 from sluicegate.processors.workflows import step as engine
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.sealing import AES_256_GCM
 from sluicegate.streams.keys.store import KeyStore, StoreKeyring
 from sluicegate.testing import Gate
+from sluicegate.testing.tenant import ENGINE
 from tests.support.worlds.erasure_world import ErasureWorld, incidents
 from tests.support.worlds.tree_world import SignedLog, verify_as_stranger
 from tests.support.worlds.workflow_world import WorkflowWorld
@@ -339,3 +341,8 @@ def test_the_test_kit_calls_a_workflow_with_submit() -> None:
     assert job.state == "running"
     gate.approve(job, by="ken")
     assert (job.outcome, job.result) == ("succeeded", {"ok": True})
+
+
+def test_the_engines_key_cannot_answer_for_a_scanner() -> None:
+    """It may write to the workers' Kafka topic, but is no worker's key."""
+    assert (may_answer_for("pool/default", "default"), may_answer_for(ENGINE.key_id, "default")) == (True, False)
