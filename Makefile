@@ -50,8 +50,13 @@ $(STAMP): requirements.lock pyproject.toml
 
 install-dev: $(DEV_STAMP) ## add the tools for development; the targets that need them do this by themselves
 
+# Prints the locked packages for development. Presidio is left out: it is large, and only `make campaign` needs it.
+DEV_PACKAGES = $(BIN)/uv pip compile --quiet --python $(BIN)/python pyproject.toml --group dev \
+	$(patsubst %,--extra %,$(filter-out presidio,$(LOCKED))) --constraints requirements.lock --no-annotate --no-header
+
 $(DEV_STAMP): $(STAMP)
-	@$(UV) --require-hashes -r requirements.lock
+	@$(DEV_PACKAGES) > $(VENV)/needed-dev.txt
+	@$(UV) --require-hashes -r $(VENV)/needed-dev.txt --constraints requirements.lock
 	@touch $@
 
 demo: $(STAMP) ## the five patterns, a workflow, an attack and an audit, in a minute (DEMO_FLAGS=--all or --verbose)
@@ -227,7 +232,7 @@ docs: $(DEV_STAMP) ## the documents and the API reference as a site in build/sit
 reference: $(STAMP) ## generate the reference of commands, settings, policy keys and events from the code
 	$(BIN)/python scripts/generate_reference.py
 
-bench: $(DEV_STAMP) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; those on recorded work take TRACES=FOLDER
+bench: $(DEV_STAMP) $(if $(filter scanners,$(BENCH)),scanner-models) ## the figures of docs/reference/benchmarks.md; BENCH="jobs gate" measures only these; those on recorded work take TRACES=FOLDER
 	$(BIN)/python -m tests.bench.main $(BENCH) $(if $(TRACES),--traces $(TRACES))
 
 .PHONY: faketime failures power-losses
@@ -263,12 +268,32 @@ $(TOOLS)/llama/bin/llama-server: | $(STAMP)
 		micromamba create -q -y -p $(abspath $(TOOLS))/llama -c conda-forge 'llama.cpp=9222=cpu*' || \
 		{ echo 'the test with a real model needs llama.cpp; install it, or micromamba' >&2; exit 1; }; fi
 
-$(TOOLS)/small.gguf: | $(STAMP)
+$(TOOLS)/small.gguf $(TOOLS)/promises.gguf: | $(STAMP)
 	@mkdir -p $(@D) && $(BIN)/uv run --quiet --python $(BIN)/python --script scripts/fetch_small_model.py $@
+
+.PHONY: scanner-models
+scanner-models: $(TOOLS)/ollama/bin/ollama $(TOOLS)/promises.gguf $(TOOLS)/presidio/.installed $(TOOLS)/spacy-model/.installed
+
+# Not llama.cpp as above: conda-forge builds it without AVX, so it is several times slower with this larger model.
+$(TOOLS)/ollama/bin/ollama: | $(STAMP)
+	@micromamba create -q -y -p $(abspath $(TOOLS))/ollama -c conda-forge 'ollama=0.24.0=cpu*' || \
+		{ echo 'the tests of the scanner of promises need micromamba, or a link to ollama in $(@D)' >&2; exit 1; }
+
+# Only the packages that .venv lacks. The tests append this folder and the next one to their import path.
+$(TOOLS)/presidio/.installed: requirements.lock | $(DEV_STAMP)
+	@rm -rf $(@D) && mkdir -p $(@D) && $(DEV_PACKAGES) > $(@D)/present.txt
+	@$(DEV_PACKAGES) --extra presidio | grep -vxFf $(@D)/present.txt > $(@D)/needed.txt
+	@$(UV) --compile-bytecode --target $(@D) --require-hashes -r $(@D)/needed.txt --constraints requirements.lock
+	@touch $@
+
+$(TOOLS)/spacy-model/.installed: | $(STAMP)
+	@micromamba create -q -y --no-deps -p $(abspath $(@D)) -c conda-forge spacy-model-en_core_web_lg=3.8.0 || \
+		{ echo 'the tests of Presidio need micromamba, to fetch the model of spaCy' >&2; exit 1; }
+	@touch $@
 
 # Each of these needs both cores: beside another test, it falls behind its own load, or its queries time out.
 ALONE_TESTS := tests/infra/test_failures.py tests/processors/test_flood_kafka.py tests/processors/test_crash_kafka.py \
-	tests/processors/clickhouse/test_long_history.py tests/web/browser
+	tests/processors/clickhouse/test_long_history.py tests/scanners/test_real_scanners.py tests/web/browser
 
 .PHONY: campaign-parallel campaign-alone campaign-containers
 campaign: ## every test in its long form: crashes, floods, mutants, the whole demo (some hours)
@@ -277,7 +302,7 @@ campaign: ## every test in its long form: crashes, floods, mutants, the whole de
 campaign-parallel: $(DEV_STAMP) faketime browser tools small-model
 	$(TESTS) tests --campaign $(addprefix --ignore=,$(CONTAINER_TESTS) $(ALONE_TESTS)) $(TEST_FLAGS)
 
-campaign-alone: $(DEV_STAMP) faketime browser $(TOOLS)/postgres/bin/postgres
+campaign-alone: $(DEV_STAMP) faketime browser scanner-models $(TOOLS)/postgres/bin/postgres
 	$(BIN)/python -m pytest --campaign $(ALONE_TESTS)
 
 campaign-containers: $(DEV_STAMP) tools
@@ -319,7 +344,7 @@ release: $(DEV_STAMP) ## wheel, source archive, SBOM, AsyncAPI and checksums of 
 	cd $(BUILT)/out && $(SHA256SUM) sluicegate* > SHA256SUMS
 	cp $(BUILT)/out/* $(DIST) && rm -rf $(BUILT)
 
-LOCKED := clickhouse embedded engine kafka kms model postgres web
+LOCKED := clickhouse embedded engine kafka kms model postgres presidio web
 
 lock: ## compile requirements.lock from pyproject.toml again (LOCK_FLAGS=--upgrade raises versions)
 	@test -x $(BIN)/uv || $(MAKE) install

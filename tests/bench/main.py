@@ -44,7 +44,7 @@ from tests.bench.figures import BenchResults
 from tests.bench.honest import alterations
 from tests.bench.judgement import shares
 from tests.bench.page import times as page
-from tests.bench.support_agent import lookup_time, replies, twelve_cases, writes
+from tests.bench.support_agent import lookup_time, replies, scanners, twelve_cases, writes
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -145,6 +145,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "shop": lambda _, results, __: twelve_cases.measure(results),
     "writes": lambda _, results, size: writes.measure(results, size.traces),
     "replies": lambda _, results, size: replies.measure(results, size.traces),
+    "scanners": lambda _, results, size: scanners.measure(results, size.traces),
     "lookups": lambda _, results, size: lookup_time.measure(results, rounds=size.rounds, count=size.jobs // 8),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda cluster, results, size: page.measure(
@@ -166,7 +167,7 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
 }
 
 
-OPTIONAL: Final = ("temporal", "age")
+OPTIONAL: Final = ("temporal", "age", "scanners")
 """Measurements that install other software or take hours, and so run only when they are named."""
 DEFAULT: Final = tuple(name for name in MEASUREMENTS if name not in OPTIONAL)
 
@@ -209,7 +210,7 @@ def main() -> None:
         "names",
         nargs="*",
         metavar="NAME",
-        help=f"one of {', '.join(MEASUREMENTS)}; `temporal` and `age` run only if named",
+        help=f"one of {', '.join(MEASUREMENTS)}; `temporal`, `age` and `scanners` run only if named",
     )
     parser.add_argument("--quick", action="store_true", help="a few hundred records, once: no figures")
     parser.add_argument("--json", action="store_true", help="print JSON")
@@ -220,7 +221,7 @@ def main() -> None:
         "--traces",
         type=Path,
         metavar="FOLDER",
-        help="recorded work, for `judgement`, `hooks`, `personal-data`, `writes` and `replies`",
+        help="recorded work, for `judgement`, `hooks`, `personal-data`, `writes`, `replies` and `scanners`",
     )
     parser.add_argument("--model", metavar="PROVIDER:NAME", help="for `oversight`: measure this real model instead")
     options = parser.parse_args()
