@@ -567,7 +567,7 @@ cases:
             decision: require_approval
             effect: deny
     faults:
-      - 'a.yaml:4:5: error: unknown key `effect`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, ...'
+      - 'a.yaml:4:5: error: unknown key `effect`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `message`, `on_timeout`, `permit`, ...'
   - name: a top-level key that no rules document has
     files:
       a.yaml: |
@@ -594,7 +594,7 @@ cases:
             decision: require_approval
             mode: observe
     faults:
-      - 'a.yaml:4:5: error: unknown key `mode`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `on_timeout`, `permit`, `reason`, ...'
+      - 'a.yaml:4:5: error: unknown key `mode`; use one of `allow_same_person`, `approvals`, `constraints`, `decision`, `editable`, `extend_sec`, `first_reviewer`, `id`, `match`, `message`, `on_timeout`, `permit`, ...'
   - name: a decision that means nothing
     files:
       a.yaml: |
@@ -1301,7 +1301,7 @@ cases:
     faults:
       - 'agents.yaml:1:1: error: `agents` is missing; add `agents`'
       - 'agents.yaml:1:1: error: unknown key `rules`; use one of `agents`, `oidc`, `version`'
-      - 'bundle.yaml:1:1: error: unknown key `rules`; use one of `between`, `break_glass`, `chat_tier_max`, `classes`, `constraint_types`, `default`, `default_constraints`, `front_ends`, `mode`, `permits`, `sign_off`, `version`'
+      - 'bundle.yaml:1:1: error: unknown key `rules`; use one of `between`, `break_glass`, `chat_tier_max`, `classes`, `constraint_types`, `contacts`, `default`, `default_constraints`, `front_ends`, `mode`, `permits`, `sign_off`, ...'
   - name: dates and signs that some readers take for something else
     files:
       a.yaml: |

@@ -74,7 +74,14 @@ def test_a_worker_reads_the_grants_of_its_pool_only() -> None:
     """A worker cannot read another pool's grants, and cannot write any grants."""
     grants = {name for name in _topics("worker.deploy", "READ") if name.startswith("job.grants.")}
     assert grants == {"job.grants.deploy"}
-    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs", "job.parts", "job.taken.deploy"}
+    answers = "job.intents"  # for lookups; the gate refuses an intent that a pool has signed
+    assert _topics("worker.deploy", "WRITE") == {"job.starts", "job.outputs", "job.parts", "job.taken.deploy", answers}
+
+
+def test_no_agent_reads_looked_up_facts() -> None:
+    """They are in the answers, in the grants, and in the private part of the gate's decisions."""
+    for login in ("agent.deployer", "worker.agent-itself"):
+        assert not {"job.intents", "job.facts", "job.grants.default"} & _topics(login, "READ")
 
 
 def test_only_the_gate_writes_decisions_and_grants() -> None:

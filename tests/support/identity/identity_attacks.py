@@ -469,6 +469,7 @@ def attack_remaining_topics(world: IdentityWorld) -> None:
         "agent.permits",
         "approval.logins",
         "approval.notices",
+        "job.facts",
         "key.events",
         "key.issues",
         "log.tree",

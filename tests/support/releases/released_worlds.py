@@ -22,7 +22,7 @@ from tests.support.worlds.world import PEOPLE, World, ids, policy_files
 NAMES = (
     *("", "leak", "levels", "second_review", "", "workflow", "done_before", "edit", "lost_attempt", "permit"),
     *("login", "audit", "calls", "probes"),
-    *("recalled", "corrected"),
+    *("recalled", "corrected", "lookups"),
 )
 """Of `build_worlds`. Those without a name write in the place of a step, so their logs do not verify."""
 

@@ -7,12 +7,15 @@ from typing import Any, Final
 
 import yaml
 
+from sluicegate.grants.lookups import split_answer
+from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.events import (
     ApprovalRequest,
     Ask,
     Breached,
     ConversationEnded,
     Delivery,
+    Lookup,
     MemberRevoked,
     PermitOffered,
     Progressed,
@@ -22,6 +25,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.payload import SALT_BYTES, edit_payload, hash_payload, wrap_unencrypted
 from sluicegate.streams.control.members import ROOT_OPERATOR
+from sluicegate.testing.tenant import WORKERS
 from tests.support.policies.audits import build_corrected_world
 from tests.support.policies.autonomy import earn_level
 from tests.support.policies.autonomy import files as trust_files
@@ -35,7 +39,7 @@ from tests.support.worlds.login_world import FIRST_OPERATOR, MEMBER, LoginWorld,
 from tests.support.worlds.permit_world import AGENT, PermitWorld, draft_coding_files
 from tests.support.worlds.probe_world import build_measured_world, build_recalled_world
 from tests.support.worlds.workflow_world import WorkflowWorld
-from tests.support.worlds.world import World, agent_key, ids, policy_files
+from tests.support.worlds.world import CODEC, World, agent_key, ids, policy_files
 
 SECOND_LOOK: Final = "approval_queue_policy: {}\nfatigue_controls: { sampled_second_review_rate: 1.0 }\n"
 
@@ -138,6 +142,20 @@ def with_workflows() -> World:
     return flow
 
 
+def looked_up() -> World:
+    """A job whose lookup is answered, and one whose lookup is not."""
+    action = "actions: [{topics: ['job.crm.read'], lookup: {age_days: number, tier: text}}]"
+    world = World(policy_files(**{"actions.yaml": action}))
+    world.submit("answered", "job.crm.read")
+    (question,) = world.events("job.grants.default", Lookup)
+    facts = split_answer(question, {"age_days": 3, "tier": "basic"})
+    event = CODEC.decode(WorkerEvents(CODEC, "w1", world.keys).build_lookup_answer(question, facts).value)
+    world.signed(WORKERS, "job.intents", "deployer", event)
+    world.submit("late", "job.crm.read")
+    world.advance(20)
+    return world
+
+
 def build_worlds() -> list[World]:
     """Return worlds whose logs together contain every class in `CLASSES`."""
     jobs = World()
@@ -197,4 +215,5 @@ def build_worlds() -> list[World]:
         build_measured_world(),
         build_recalled_world(),
         build_corrected_world(),
+        looked_up(),
     ]
