@@ -14,7 +14,7 @@ The docstrings of `Explanation` and its parts are published in the OpenAPI docum
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -24,25 +24,30 @@ from sluicegate.files.faults import find_nearest
 from sluicegate.policies.authoring.request import RequestPreview, preview_request
 from sluicegate.policies.calls.effects import describe_effect, get_rank
 from sluicegate.policies.documents.calls import ADAPTER
-from sluicegate.policies.documents.models import Rule
+from sluicegate.policies.documents.models import RESERVED_ANSWER_KEYS, Rule
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.rules.actions import Action
 from sluicegate.policies.rules.conditions import is_condition_name
 from sluicegate.policies.rules.constraints import Constraints
-from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject, evaluate
+from sluicegate.policies.rules.evaluate import RANKS, FactValue, Judgement, Subject, evaluate, find_missing_facts
 from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, FactTest, compile_fact_tests
 from sluicegate.policies.rules.intents import IntentDocument
+from sluicegate.policies.rules.lookups import soften_denials
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.policies.snapshot.compile import AUTONOMY, DEFAULT_LAYER, CompiledPolicy
 from sluicegate.policies.snapshot.load import Bundle
-from sluicegate.policies.snapshot.subject import build_subject_from_file
+from sluicegate.policies.snapshot.subject import build_subject_from_file, inspect_file
+from sluicegate.schemas.lookup_answers import validate_value
+from sluicegate.schemas.lookup_events import BY_APPLICATION
 from sluicegate.schemas.payload import job_hash
 from sluicegate.schemas.records import DecisionKind, RuleError
+from sluicegate.schemas.text_fields import collect_texts, list_fields
 
 _APPROVE: Final = RANKS["REQUIRE_APPROVAL"]
 _CONSTRAIN: Final = RANKS["ALLOW_WITH_CONSTRAINTS"]
 
-FactSource = Literal["given", "claimed", "payload", "computed", "condition"]
+FactSource = Literal["given", "claimed", "payload", "computed", "condition", "worker", "application"]
 
 
 class DecidingRule(msgspec.Struct, frozen=True):
@@ -59,6 +64,14 @@ class FactView(msgspec.Struct, frozen=True):
     name: str
     value: FactValue
     source: FactSource
+
+
+class FindingView(msgspec.Struct, frozen=True):
+    """A finding in outbound text: its class, the path of the text, and the words that were found, if it has a place."""
+
+    kind: str
+    field: str
+    text: str
 
 
 class RuleStep(msgspec.Struct, frozen=True):
@@ -115,6 +128,10 @@ class Explanation(JudgementView, frozen=True, kw_only=True):
     effects: tuple[str, ...]
     """What the gate has read in the arguments, in words, the most serious first."""
     facts: tuple[FactView, ...]
+    findings: tuple[FindingView, ...]
+    """What the built-in detectors find in the outbound text. Scanners do not run."""
+    message: str
+    """What the model is told, from the `message` of the rules that hold or deny the job."""
     observed: JudgementView | None
     request: RequestPreview | None
     """The approval request; None when there is none."""
@@ -137,8 +154,9 @@ def explain(
     """
     subject = build_subject_from_file(policy, intent, overrides, level=level)
     judgement = policy.judge(subject)
-    template = policy.get_action(intent.topic).title
-    title = None if template is None else template.render(intent.payload)
+    action = policy.get_action(intent.topic)
+    title = None if action.title is None else action.title.render(intent.payload)
+    unanswered = frozenset() if action.lookup is None else action.lookup.list_unanswered(subject.facts)
     return Explanation(
         **msgspec.structs.asdict(_to_view(judgement)),
         policy_snapshot=bundle.snapshot_name,
@@ -149,15 +167,52 @@ def explain(
         risk_tags=subject.risk_tags,
         effects=tuple(dict.fromkeys(map(describe_effect, sorted(subject.effects, key=get_rank)))),
         facts=tuple(
-            FactView(name, subject.facts[name], _get_fact_source(policy, name, overrides))
+            FactView(name, subject.facts[name], _get_fact_source(policy, action, name, overrides))
             for name in sorted(subject.facts)
         ),
+        findings=_list_findings(policy, intent, overrides),
+        message=policy.get_message(judgement.rules, subject.facts) if RANKS[judgement.decision] >= _APPROVE else "",
         observed=None if judgement.observed is None else _to_view(judgement.observed),
         request=preview_request(policy, subject, judgement, timeout_sec),
         steps=tuple(
-            _trace_layer(name, mode, rules, subject) for name, mode, rules in _list_layers(bundle, subject.level)
+            _trace_layer(name, mode, rules, subject, unanswered)
+            for name, mode, rules in _list_layers(bundle, subject.level)
         ),
     )
+
+
+def _list_findings(
+    policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue]
+) -> tuple[FindingView, ...]:
+    if not (paths := policy.get_action(intent.topic).outbound):
+        return ()
+    texts = collect_texts(list_fields(intent.payload, paths))
+    return tuple(
+        FindingView(one.kind, one.field, "" if one.start is None else texts.get(one.field, "")[one.start : one.end])
+        for one in inspect_file(policy, intent, overrides).outbound
+    )
+
+
+def _iter_lookup_notes(action: Action, intent: IntentDocument, overrides: Mapping[str, FactValue]) -> Iterator[str]:
+    if action.scanners:
+        names = _format_names([scanner.name for scanner in action.scanners])
+        yield f"scanners do not run here, so the gate may find more with {names}"
+    if action.lookup is None:
+        if intent.lookup is not None:
+            yield "the action has no `lookup`, so the intent's `lookup` is ignored"
+        return
+    answer = {**(intent.lookup or {}), **overrides}
+    kinds = action.lookup.kinds
+    lacking = [
+        f"{name}: {kind.upper()}"
+        for name, kind in kinds.items()
+        if validate_value(name, kind, answer.get(name)) is None
+    ]
+    if lacking or (intent.lookup is None and not kinds):
+        example = f"{{ {', '.join(lacking)} }}" if lacking else "{}"
+        yield f"the lookup counts as failed; to give its answer, write `lookup: {example}` in the intent"
+    for name in sorted({*(intent.lookup or ())} - {*kinds, *RESERVED_ANSWER_KEYS}):
+        yield f"the action's `lookup` does not declare `{name}`, so it is dropped"
 
 
 def collect_notes(
@@ -181,16 +236,18 @@ def collect_notes(
         notes.append("the intent has no `session: { workspace: ... }`, so no path counts as inside the workspace")
     if intent.session.request and not action.request_from:
         notes.append("the action has no `request_from`, so the user's request makes no target known")
+    notes += _iter_lookup_notes(action, intent, overrides)
     subject = build_subject_from_file(policy, intent, overrides, level=level)
     judgement = policy.judge(subject)
-    as_claimed = evaluate(policy.compute_residue(subject), subject.facts)
+    unanswered = frozenset() if action.lookup is None else action.lookup.list_unanswered(subject.facts)
+    as_claimed = evaluate(soften_denials(policy.compute_residue(subject), subject.facts, unanswered), subject.facts)
     layers = {name for name, _, _ in _list_layers(bundle, subject.level)} | {DEFAULT_LAYER}
     notes += [
         f"`{rule.layer}/{rule.id}` applies because it would without the agent's own confidence and tags"
         for rule in (judgement.observed or judgement).rules
         if rule.layer in layers and rule not in as_claimed.rules
     ]
-    used_facts = {*policy.used_facts, *(window.fact for window in policy.windows)}
+    used_facts = {*policy.used_facts, *(window.fact for window in policy.windows), *policy.looked_up_facts}
     for name in sorted(set(overrides) - used_facts):
         similar = find_nearest(name, used_facts, cutoff=0.8)
         hint = f"; did you mean `{similar}`?" if similar else ""
@@ -222,7 +279,11 @@ def _to_view(judgement: Judgement) -> JudgementView:
     )
 
 
-def _get_fact_source(policy: CompiledPolicy, name: str, overrides: Mapping[str, FactValue]) -> FactSource:
+def _get_fact_source(
+    policy: CompiledPolicy, action: Action, name: str, overrides: Mapping[str, FactValue]
+) -> FactSource:
+    if action.lookup is not None and action.is_looked_up(name) and parse_window(name) is None:
+        return "application" if action.lookup.source == BY_APPLICATION else "worker"
     if name in overrides:
         return "given"
     if name == CONFIDENCE:
@@ -251,15 +312,26 @@ def _attach_ids(prefix: str, rules: Sequence[Rule]) -> list[tuple[str, Rule]]:
 
 
 def _trace_layer(
-    layer: str, mode: Literal["enforce", "observe"], rules: Sequence[tuple[str, Rule]], subject: Subject
+    layer: str,
+    mode: Literal["enforce", "observe"],
+    rules: Sequence[tuple[str, Rule]],
+    subject: Subject,
+    unanswered: Collection[str],
 ) -> LayerSteps:
+    """Trace a layer. As in `soften_denials`, a denial that the ``unanswered`` facts could avoid asks a person."""
     steps: list[RuleStep] = []
-    matched_rank = -1
+    matched_rank, may_escape = -1, False
     for name, rule in rules:
         outcome, reason = _trace_rule(rule, subject)
-        steps.append(RuleStep(name, DECISIONS[rule.decision], outcome, reason))
+        own = DECISIONS[rule.decision]
+        tests = compile_fact_tests(rule.match.get_fact_tests()) if outcome == "open" else ()
+        needs_answer = any(fact in unanswered for fact in find_missing_facts(tests, subject.facts) or ())
+        may_escape |= needs_answer and own != "DENY"
+        if own == "DENY" and outcome != "failed" and (needs_answer or may_escape):
+            own, reason = "REQUIRE_APPROVAL", f"{reason}; it asks instead of denying, because the lookup has failed"
+        steps.append(RuleStep(name, own, outcome, reason))
         if outcome == "matched":
-            matched_rank = RANKS[DECISIONS[rule.decision]]
+            matched_rank = RANKS[own]
             break
     steps = [
         msgspec.structs.replace(step, effect=_describe_effect(step, matched_rank)) if step.outcome == "open" else step

@@ -19,6 +19,7 @@ from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
 from sluicegate.policies.rules.windows import parse_window
+from sluicegate.schemas.lookup_events import BY_APPLICATION
 
 TOPICS_NAMED_MAX: Final = 3
 """How many topics are shown as the name of an entry."""
@@ -27,7 +28,15 @@ Json = Mapping[str, Any]
 
 _DISPLAY_KEYS: Final = ("title", "stakes")
 """These keys change no decision."""
-_WIDENINGS: Final = build_widenings(higher=["reversible"], gained=["more_folders"], none=(*_DISPLAY_KEYS, "references"))
+_WIDENINGS: Final = build_widenings(
+    higher=["reversible"],
+    gained=["more_folders"],
+    lost=["customer_keys"],
+    none=(*_DISPLAY_KEYS, "references", "lookup_timeout_sec"),  # a lookup that is too late only asks a person
+)
+_SCANNER_KEYS: Final = ("scanners", "result_scanners")
+_CHECKING_KEYS: Final = ("outbound", "customer_keys", "lookup_timeout_sec")
+"""A new entry with these keys only adds checks. With a scanner, it could replace a later entry's of the same name."""
 _ADDITIVE_KEYS: Final = ("topics", "risk_tags", "facts")
 """Every matching entry adds to these keys. For all others the first entry with a value applies."""
 
@@ -72,7 +81,7 @@ def diff_actions(section: int, old: Json, new: Json, rules: Iterable[Json]) -> I
     for index, entry in enumerate(new_entries):
         if index not in paired_new:
             wider = (
-                any(key not in (*_ADDITIVE_KEYS, *_DISPLAY_KEYS) for key in entry)
+                any(key not in (*_ADDITIVE_KEYS, *_DISPLAY_KEYS, *_CHECKING_KEYS) for key in entry)
                 or any(map(usage.can_tag_widen, entry.get("risk_tags", ())))
                 or any(map(usage.can_fact_widen, entry.get("facts", {})))
             )
@@ -130,23 +139,12 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
         has_lost_tags = not {*old_tags} <= {*new_tags}
         wider = has_lost_tags or any(map(usage.can_tag_widen, {*new_tags} - {*old_tags}))
         yield Change(section, f"{subject}: `risk_tags` {describe_list_change(old_tags, new_tags)}", wider)
-    old_facts, new_facts = old.get("facts", {}), new.get("facts", {})
-    for name in sorted({*old_facts, *new_facts}):
-        if name not in old_facts:
-            text = f"the fact {quote_value(name)} is new, read from {quote_value(new_facts[name])}"
-            yield Change(section, f"{subject}: {text}", usage.can_fact_widen(name))
-        elif name not in new_facts:
-            text = f"the fact {quote_value(name)} was removed; it was read from {quote_value(old_facts[name])}"
-            yield Change(section, f"{subject}: {text}", wider=True)
-        elif old_facts[name] != new_facts[name]:
-            text = (
-                f"the fact {quote_value(name)} is read from {quote_value(new_facts[name])}, no longer "
-                f"{quote_value(old_facts[name])}"
-            )
-            yield Change(section, f"{subject}: {text}", wider=True)
+    for text, wider in (*_diff_facts(old, new, usage), *_diff_lookup(old, new), *_diff_reviews(old, new)):
+        yield Change(section, f"{subject}: {text}", wider)
     # Keys that get their own wording below are removed from `rest`. What remains is compared key by key.
-    rest = [{key: value for key, value in entry.items() if key not in _ADDITIVE_KEYS} for entry in (old, new)]
-    for key in _ADDITIVE_KEYS[1:]:
+    worded = (*_ADDITIVE_KEYS, "lookup", "lookup_by", "outbound", *_SCANNER_KEYS)
+    rest = [{key: value for key, value in entry.items() if key not in worded} for entry in (old, new)]
+    for key in (*_ADDITIVE_KEYS[1:], "outbound", *_SCANNER_KEYS):
         if (key in old) != (key in new) and not old.get(key) and not new.get(key):
             yield Change(section, f"{subject}: an empty {quote_value(key)} was added or removed")
     if "payload_schema" in new and "payload_schema" not in old:
@@ -163,3 +161,65 @@ def _diff_entry(section: int, old: Json, new: Json, usage: _RuleUsage) -> Iterat
         text = f"`failures_count`: failures {effects[new_value]}; until now they {effects[old_value]}"
         yield Change(section, f"{subject}: {text}", wider=new_value is not True)
     yield from diff_values(DiffContext(subject, section, _WIDENINGS), *rest)
+
+
+def _diff_facts(old: Json, new: Json, usage: _RuleUsage) -> Iterator[tuple[str, bool]]:
+    """Yield a text for each changed fact of an entry, and whether the change may allow more."""
+    old_facts, new_facts = old.get("facts", {}), new.get("facts", {})
+    old_origins, new_origins = (
+        {name: f"read from {quote_value(path)}" for name, path in entry.get("facts", {}).items()}
+        | {name: f"looked up as {quote_value(kind)}" for name, kind in (entry.get("lookup") or {}).items()}
+        for entry in (old, new)
+    )
+    for name in sorted({*old_origins, *new_origins}):
+        fact, before, after = f"the fact {quote_value(name)}", old_origins.get(name), new_origins.get(name)
+        if before is None:
+            yield f"{fact} is new, {after}", usage.can_fact_widen(name)
+        elif after is None:
+            yield f"{fact} was removed; it was {before}", True
+        elif name in old_facts and name in new_facts:
+            if old_facts[name] != new_facts[name]:
+                yield f"{fact} is {after}, no longer {quote_value(old_facts[name])}", True
+        elif name in new_facts:
+            yield f"{fact} is no longer looked up, but is the agent's word, {after}", True
+        elif before != after:
+            # Even a truer value can be a lower one, so a job that waited until now may run.
+            yield f"{fact} is now {after}; it was {before}", name not in old_facts or usage.can_fact_widen(name)
+
+
+def _diff_lookup(old: Json, new: Json) -> Iterator[tuple[str, bool]]:
+    """Yield the changes of whether an entry has a lookup, and of who answers it."""
+    had_lookup, has_lookup = (entry.get("lookup") is not None for entry in (old, new))
+    if has_lookup and not had_lookup:
+        yield "it now has a lookup, which runs before any approval and can name the recipient's own data", True
+    elif had_lookup and not has_lookup:
+        yield "it no longer has a lookup", True
+    before, after = (_name_answerer(entry.get("lookup_by")) for entry in (old, new))
+    if before != after:
+        # Workers are trusted more than an application, but nothing says that of one pool and another.
+        is_stricter = old.get("lookup_by") == BY_APPLICATION and new.get("lookup_by") is not None
+        yield f"`lookup_by`: the lookup is answered by {after}; before, by {before}", not is_stricter
+
+
+def _name_answerer(lookup_by: str | None) -> str:
+    if lookup_by == BY_APPLICATION:
+        return "the application in which the agent runs"
+    return "the default" if lookup_by is None else f"the pool {quote_value(lookup_by)}"
+
+
+def _diff_reviews(old: Json, new: Json) -> Iterator[tuple[str, bool]]:
+    """Yield the changes of the outbound fields and of the scanners. A scanner's timeout can only hold a text."""
+    before, after = old.get("outbound", []), new.get("outbound", [])
+    if before != after:
+        is_reduced = not {*before} <= {*after}
+        effect = ", so less text is reviewed before it is sent" if is_reduced else ""
+        yield f"`outbound` {describe_list_change(before, after)}{effect}", is_reduced
+    for key in _SCANNER_KEYS:
+        before, after = old.get(key, []), new.get(key, [])
+        if canonicalize(before) != canonicalize(after):
+            yield f"`{key}` {describe_list_change(before, after)}", not _list_scanners(before) <= _list_scanners(after)
+
+
+def _list_scanners(entries: Iterable[str | Json]) -> set[tuple[str, str | None]]:
+    """Return the name and the pool of each scanner."""
+    return {(one, None) if isinstance(one, str) else (one["name"], one.get("pool")) for one in entries}

@@ -346,7 +346,7 @@ def diff_constraints(
 
 def _is_request_widening(key: str, old_value: Any, new_value: Any) -> bool:
     """Return whether one changed key makes the request of a rule easier to approve."""
-    if key in ("id", "reason", "timeout_sec") or (key == "first_reviewer" and new_value is ABSENT):
+    if key in ("id", "reason", "message", "timeout_sec") or (key == "first_reviewer" and new_value is ABSENT):
         return False
     if key in ("approvals", "thresholds") and new_value is ABSENT:
         return True  # then a timeout may approve harmless actions

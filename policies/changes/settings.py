@@ -27,6 +27,7 @@ _WIDENINGS: Final = build_widenings(
     higher=["break_glass.max_sec"],
     switch=["permits.ask_once"],
     lost=["constraint_types.*"],
+    gained=["contacts"],
 )
 
 _OPTIONAL_SECTIONS: Final = (

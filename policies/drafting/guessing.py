@@ -21,6 +21,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from sluicegate.files.names import is_result_tool, tool_topic
 from sluicegate.policies.calls.harmful_words import split_words
+from sluicegate.policies.calls.messages import find_message_fields
 
 REASON_SENDS_OUT: Final = "Its arguments go to the outside"
 REASON_RUNS_COMMAND: Final = "It runs a command, which could do anything"
@@ -168,6 +169,11 @@ class Guess(NamedTuple):
     def can_run(self) -> bool:
         """Whether some calls run without a person."""
         return self.effect == "read" or self.allowed_tags is not None
+
+    @property
+    def outbound(self) -> Sequence[str]:
+        """The arguments whose text the tool sends to people."""
+        return find_message_fields(self.topic.removeprefix("job."), _get_object(self.tool, "inputSchema"))
 
     @property
     def may_be_remembered(self) -> bool:

@@ -83,6 +83,8 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
     for key, arguments in (("effects", guess.effects), ("targets", guess.targets), ("facts", _declare_facts(guess))):
         if arguments:
             lines.append(f"  {key}: {_format_flow(arguments)}{mark}")
+    if guess.outbound:
+        lines.append(f"  outbound: {_format_flow(guess.outbound)}  # reviewed before it is sent; a guess: check it")
     kinds = {kind if isinstance(kind, str) else kind["kind"] for kind in guess.targets.values()}
     if guess.effect != "read" and "url" in kinds:
         lines.append("  request_from: []  # a page that the user names could ask for data, so only the list counts")

@@ -88,6 +88,8 @@ class IntentDocument(StrictModel):
     """The confidence that the agent states."""
     session: SessionDocument = SessionDocument()
     """What the agent's adapter reports about the conversation."""
+    lookup: dict[str, Any] | None = None
+    """What the action's lookup returns: its facts, and optionally `recipient`. Without it, the lookup has failed."""
 
 
 def read_intent(file: str, text: str) -> IntentDocument:

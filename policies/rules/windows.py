@@ -25,6 +25,8 @@ from typing import Final, Literal, cast
 
 import msgspec
 
+from sluicegate.text.fact_sources import OVERFLOWED_SUM
+
 BUCKETS: Final = 24
 """How many slices a window has."""
 MS_PER_UNIT: Final = {"m": 60_000, "h": 3_600_000, "d": 86_400_000}
@@ -37,7 +39,7 @@ SUM_MAX: Final = 2**63 - 1
 """The largest sum, in millionths. A sum that reaches it counts as `OVERFLOW_VALUE`."""
 _SLICE_MAX: Final = 2**64 - 1
 """A slice can hold more than that, so that one absurd amount can be taken out again."""
-OVERFLOW_VALUE: Final = 2.0**70
+OVERFLOW_VALUE: Final = OVERFLOWED_SUM
 """The value of a sum that has overflowed. It is larger than any threshold in a policy file."""
 
 _WINDOW: Final = re.compile(

@@ -33,11 +33,12 @@ from sluicegate.policies.output.outbound import review_outbound
 from sluicegate.policies.output.review import find_phrase_tags
 from sluicegate.policies.rules.conditions import AGENT_FACTS, TextValue, normalize_entries
 from sluicegate.policies.rules.evaluate import FactValue, Subject
-from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, LOOKUP_FAILED, SUMMABLE_FACTS
+from sluicegate.policies.rules.facts import COMPUTED_FACTS, CONFIDENCE, SUMMABLE_FACTS
 from sluicegate.policies.rules.lookups import MESSAGE, LookedUp
 from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE, from_millionths, to_millionths
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
+from sluicegate.schemas.lookup_answers import list_recipient_values
 from sluicegate.schemas.session import Session
 
 if TYPE_CHECKING:
@@ -239,8 +240,6 @@ def assemble_subject(
         facts[CONFIDENCE] = confidence
     facts.update(computed or {})
     facts.update(overrides or {})
-    if overrides and LOOKUP_FAILED not in overrides and (lookup := policy.get_action(topic).lookup) is not None:
-        facts[LOOKUP_FAILED] = any(facts[name] is None for name in lookup.number_names if name != LOOKUP_FAILED)
     for window in policy.windows:
         if window.name not in facts and (window.fact == COUNT or window.fact in facts):
             facts[window.name] = compute_first_window_value(window.fact, facts)
@@ -292,6 +291,21 @@ def build_subject(
     )
 
 
+def inspect_file(policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue]) -> Findings:
+    """Call `inspect_payload` for an intent from a file.
+
+    The lookup's answer is the intent's `lookup`, with the looked-up facts among ``overrides``. Without either, the
+    lookup has failed. Scanners find nothing.
+    """
+    session = Session(**intent.session.model_dump() | {"more_folders": tuple(intent.session.more_folders)})
+    looked_up = None
+    if (terms := policy.get_action(intent.topic).lookup) is not None:
+        answer = {**(intent.lookup or {}), **{name: overrides[name] for name in terms.kinds if name in overrides}}
+        has_failed = intent.lookup is None and not answer
+        looked_up = LookedUp(answer, has_failed, list_recipient_values(answer.get("recipient")))
+    return inspect_payload(policy, intent.topic, intent.agent_id, intent.payload, session, looked_up=looked_up)
+
+
 def build_subject_from_file(
     policy: CompiledPolicy,
     intent: IntentDocument,
@@ -301,10 +315,9 @@ def build_subject_from_file(
     computed: Mapping[str, FactValue] | None = None,
 ) -> Subject:
     """Return the subject of an intent from a file; the arguments are those of `assemble_subject`."""
-    session = Session(**intent.session.model_dump() | {"more_folders": tuple(intent.session.more_folders)})
     return assemble_subject(
         policy,
-        inspect_payload(policy, intent.topic, intent.agent_id, intent.payload, session),
+        inspect_file(policy, intent, overrides),
         topic=intent.topic,
         agent_id=intent.agent_id,
         risk_tags=intent.risk_tags,

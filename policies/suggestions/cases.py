@@ -35,7 +35,7 @@ def build_cases(
     """Return cases in the format of a cases file; empty if no job shows the change once its texts are replaced."""
     for job in [*changed][:TRIED_MAX]:
         for payload in _iter_payloads(before, job, candidate):
-            case = _build_case(job, payload, candidate)
+            case = _build_case(before, job, payload, candidate)
             if len(json.dumps(case)) > CASE_CHARS_MAX or after.has_secret(case):
                 continue
             expected = _decide(after, case)
@@ -83,10 +83,13 @@ def _reduce(value: Any, path: tuple[Any, ...], kept: Iterable[object], replaced:
     return replaced.get(format_json_path(path), value if path and path[0] in kept else _OTHER_TEXT)
 
 
-def _build_case(job: PastJob, payload: Any, candidate: Candidate) -> dict[str, Any]:
+def _build_case(policy: CompiledPolicy, job: PastJob, payload: Any, candidate: Candidate) -> dict[str, Any]:
     intent = {"agent_id": job.subject.agent_id, "topic": job.subject.topic, "payload": payload}
     if job.claimed_tags:
         intent["risk_tags"] = [*job.claimed_tags]
+    if (terms := policy.get_action(job.subject.topic).lookup) is not None:
+        facts = job.subject.facts
+        intent["lookup"] = {name: _OTHER_TEXT if kind == "text" else facts[name] for name, kind in terms.kinds.items()}
     session = {"workspace": WORKSPACE} if job.session.workspace else {}
     if candidate.kind in ("threshold", "lower_threshold", "ask") and job.session.request:
         # A target that the user's request names counts as known. So the case's request repeats the payload's

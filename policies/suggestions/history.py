@@ -72,7 +72,8 @@ class PastJob:
     def rebuild_subject(self, policy: CompiledPolicy) -> Subject:
         """Return the job's subject under a changed policy.
 
-        Tags, effects and conditions on text are computed again. All other facts keep their values.
+        Tags, effects and conditions on text are computed again. All other facts keep their values, and so does
+        everything that comes from the job's lookup or its incoming message, because neither is kept here.
         """
         subject = self.subject
         rebuilt = build_subject(
@@ -84,9 +85,11 @@ class PastJob:
             confidence=None,
             session=self.session,
         )
-        conditions = {one.name: rebuilt.facts[one.name] for one in policy.get_conditions(subject.topic)}
-        facts = {**subject.facts, **conditions}
-        return msgspec.structs.replace(subject, risk_tags=rebuilt.risk_tags, effects=rebuilt.effects, facts=facts)
+        facts, action = dict(subject.facts), policy.get_action(subject.topic)
+        for name in (condition.name for condition in policy.get_conditions(subject.topic)):
+            facts[name] = facts.get(name) if action.is_looked_up(name) else rebuilt.facts[name]
+        tags = {*rebuilt.risk_tags, *policy.list_message_tags(subject.topic).intersection(subject.risk_tags)}
+        return msgspec.structs.replace(subject, risk_tags=tuple(sorted(tags)), effects=rebuilt.effects, facts=facts)
 
 
 class Outcome(NamedTuple):

@@ -17,6 +17,9 @@ Two kinds of events do not say which submission of a job they belong to:
   `submission_seq`. `build_approvers_insert` then copies its approvers to the submission that made the request.
 - An `Intent` is needed only for the topic of a job that was not judged yet. The gate's first event gives its position.
 
+A `Decision` does not have the looked-up facts, because agents can read it. They come from the `PrivateFacts` with the
+decision's `seq`, which is on another Kafka topic and may be copied a moment earlier or later.
+
 To change a column's meaning or to add a column, give both `JOB_STATES` and `JOB_STATES_ENDS` new names. The projector
 then fills the new table from the tables of events.
 """
@@ -28,7 +31,8 @@ from dataclasses import dataclass
 from typing import Final, Literal
 
 from sluicegate.processors.clickhouse.tables import JOB_STATES, quote_string
-from sluicegate.streams.contract.topics import DECISIONS, INTENTS, RESOLUTIONS, RESULTS
+from sluicegate.schemas.lookup_events import LOOKUP_SOURCES
+from sluicegate.streams.contract.topics import DECISIONS, FACTS, INTENTS, RESOLUTIONS, RESULTS
 from sluicegate.text.spreadsheets import build_escape_sql
 
 OffsetRanges = Mapping[tuple[str, int], tuple[int, int]]
@@ -39,10 +43,12 @@ JOB_KEY: Final = "escaped_job_id, agent_id, submission_seq"
 
 Auditors filter on the id with spreadsheet formulas escaped. That form comes first, so that the filter uses the key.
 """
+WAITING_TABLES: Final = ("held", "compared", "lookup_awaited")
+"""The tables of the events with which the gate says that a job waits to be judged."""
 FIRST_EVENTS: Final = " UNION ALL ".join(
     "SELECT job_id, agent_id, submission_seq, seq, cause_partition, cause_offset, log_partition, log_offset "
     f"FROM {{db}}.{table} WHERE seq = submission_seq AND cause_topic = '{INTENTS}' AND ({{where}})"
-    for table in ("held", "compared")
+    for table in WAITING_TABLES
 )
 """The events with which the gate begins a job that it does not judge at once. Unlike a decision, they have no topic."""
 
@@ -63,10 +69,18 @@ def _build_source(topic: str, table: str) -> Source:
     return Source(topic, (table,), f"{{db}}.{table} WHERE {{where}}")
 
 
-_GATE_TABLES: Final = ("decisions", "held", "compared", "granted", "closed")
+_GATE_TABLES: Final = ("decisions", *WAITING_TABLES, "granted", "closed")
 SOURCES: Final = {
     **{table: _build_source(DECISIONS, table) for table in _GATE_TABLES},
     **{table: _build_source(RESULTS, table) for table in ("attempt_started", "results", "quarantined")},
+    "private_facts": Source(
+        FACTS,
+        ("private_facts",),
+        f"""(
+            SELECT *, event_seq AS seq FROM {{db}}.private_facts
+            WHERE hasAny(`facts.source`, {[*LOOKUP_SOURCES]}) AND ({{where}})
+        )""",
+    ),
     "resolutions": Source(
         RESOLUTIONS,
         ("resolutions",),
@@ -77,7 +91,7 @@ SOURCES: Final = {
     ),
     "intents": Source(
         DECISIONS,
-        ("held", "compared"),
+        WAITING_TABLES,
         f"""(
             SELECT
                 f.job_id AS job_id, f.agent_id AS agent_id, f.submission_seq AS submission_seq, f.seq AS seq,
@@ -113,6 +127,14 @@ class JobColumn:
 _TIME: Final = "Nullable(Int64)"
 _TEXTS: Final = "Array(String)"
 
+_AMOUNT: Final = "ifNull(toString(`facts.value`[indexOf(`facts.name`, 'amount_usd')]), '')"
+_AMOUNT_SOURCE: Final = "`facts.source`[indexOf(`facts.name`, 'amount_usd')]"
+
+
+def _select_looked_up(column: str) -> str:
+    return f"arrayFilter((_, origin) -> origin IN {LOOKUP_SOURCES}, `facts.{column}`, `facts.source`)"
+
+
 # The fields of one event that belong together are packed into one text, separated by tabs, after the event's rank. The
 # maximum of such texts is the event with the highest rank. FINAL costs time for each column, so this is much faster
 # than one `argMax` column for each field. The short fields that most queries need are packed apart from the long ones.
@@ -127,9 +149,17 @@ PACKED_FIELDS: Final = {
         "policy_snapshot": "toJSONString(policy_snapshot)",
     },
     "last_decision": {
-        "amount_usd": "ifNull(toString(`facts.value`[indexOf(`facts.name`, 'amount_usd')]), '')",
+        "amount_usd": _AMOUNT,
+        "amount_source": _AMOUNT_SOURCE,
         "was_edited": "toString(submitted_hash IS NOT NULL)",
         "observed_decision": "ifNull(toString(observed_decision), '')",
+    },
+    "last_lookup": {
+        "private_amount_usd": _AMOUNT,
+        "private_amount_source": _AMOUNT_SOURCE,
+        "lookup_source": f"{_select_looked_up('source')}[1]",
+        "looked_up_names": f"toJSONString({_select_looked_up('name')})",
+        "looked_up_values": f"toJSONString({_select_looked_up('value')})",
     },
     "last_content": {
         "pool": "toJSONString(pool)",
@@ -190,6 +220,7 @@ JOB_COLUMNS: Final = (
     JobColumn("shown_reason", "max", "String", {"decisions": _pack("shown_reason", _SHOWN_RANK)}, "one event"),
     JobColumn("last_content", "max", "String", {"decisions": _pack("last_content")}, "one event"),
     JobColumn("last_decision", "max", "String", {"decisions": _pack("last_decision")}, "one event"),
+    JobColumn("last_lookup", "max", "String", {"private_facts": _pack("last_lookup")}, "one event"),
     JobColumn("last_end", "max", "String", {"closed": _pack("last_end")}, "one event"),
     JobColumn("last_review", "max", "String", _REVIEWS, "one event"),
     JobColumn("reference_ids", "groupUniqArrayArray", _TEXTS, {"decisions": "reading_references"}, "the business ids"),

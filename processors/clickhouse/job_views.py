@@ -13,22 +13,41 @@ from __future__ import annotations
 
 from typing import Final
 
-from sluicegate.processors.clickhouse.job_table import unpack
+from sluicegate.processors.clickhouse.job_table import WAITING_TABLES, unpack
 from sluicegate.processors.clickhouse.tables import JOB_STATES
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_POLICY
+from sluicegate.text.fact_sources import ORIGINS
 
 _ANSWERS: Final = " UNION ALL ".join(
     f"SELECT cause_partition, cause_offset, {answer} AS kind FROM {{db}}.{table} WHERE cause_topic = 'job.intents'"
-    for table, answer in (("decisions", 1), ("held", 1), ("compared", 1), ("repeated", 2), ("refused", 3))
+    for table, answer in (dict.fromkeys(("decisions", *WAITING_TABLES), 1) | {"repeated": 2, "refused": 3}).items()
 )
 
+
+def _build_origin(source: str) -> str:
+    """Return the SQL that says whose word a fact is, given the SQL of its source; empty if there is no such fact."""
+    return f"transform({source}, {['', *ORIGINS]}, {['', *ORIGINS.values()]}, 'gate')"
+
+
+def _unpack_lookup(field: str) -> str:
+    return unpack(field).replace("last_lookup", "current_lookup")
+
+
+def _choose_field(field: str) -> str:
+    """Return the SQL of a field of the last decision, which its private facts replace if it has a lookup."""
+    return f"if(lookup_source = '', {unpack(field)}, {_unpack_lookup(f'private_{field}')})"
+
+
 # A row without `submitted_ms` is no job: it is a resolution, or a result that was copied before the gate's events.
+# Packed columns begin with the event's `seq`, so `current_lookup` is empty unless it belongs to the last decision.
 JOBS: Final = f"""
 WITH {unpack("deciding_basis")} AS deciding, JSONExtractString({unpack("pool")}) AS pool,
-    {unpack("outcome")} AS closed_as
+    {unpack("outcome")} AS closed_as,
+    if(left(last_lookup, 19) = left(last_decision, 19), CAST(last_lookup, 'String'), '') AS current_lookup,
+    {_unpack_lookup("lookup_source")} AS lookup_source
 SELECT
     escaped_job_id AS job_id, agent_id, CAST(job_topic, 'String') AS topic, {unpack("decision")} AS decision,
-    toDecimal128OrNull({unpack("amount_usd")}, 6) AS amount_usd,
+    toDecimal128OrNull({_choose_field("amount_usd")}, 6) AS amount_usd,
     arraySort(CAST(reference_ids, 'Array(String)')) AS `references`,
     arraySort(arrayFilter(
         who -> NOT startsWith(who, '{BY_POLICY}') AND NOT startsWith(who, '{BY_MODEL}'),
@@ -48,7 +67,13 @@ SELECT
     JSONExtractString({unpack("job_hash")}) AS job_hash,
     JSONExtract({unpack("risk_tags")}, 'Array(String)') AS risk_tags,
     JSONExtractString({unpack("on_behalf_of")}) AS on_behalf_of, JSONExtractString({unpack("run_id")}) AS run_id,
-    submission_seq, {unpack("asks")} AS asks, arraySort(CAST(basis_kinds, 'Array(String)')) AS basis
+    submission_seq, {unpack("asks")} AS asks, arraySort(CAST(basis_kinds, 'Array(String)')) AS basis,
+    {_build_origin(_choose_field("amount_source"))} AS amount_from,
+    mapFromArrays(
+        JSONExtract({_unpack_lookup("looked_up_names")}, 'Array(String)'),
+        JSONExtract({_unpack_lookup("looked_up_values")}, 'Array(Nullable(Float64))')
+    ) AS looked_up,
+    {_build_origin("lookup_source")} AS looked_up_from
 FROM {{db}}.{JOB_STATES} FINAL
 WHERE submitted_ms IS NOT NULL"""
 

@@ -48,7 +48,7 @@ PERMANENT_TOPICS: Final = (COMMANDS, SNAPSHOTS)
 _BLOOM: Final = "TYPE bloom_filter(0.001) GRANULARITY 1"
 _INDEXED_COLUMNS: Final = ("job_id", "request_id")
 """Ids that people search for; these columns get a skip index."""
-_SEARCHED_BY_CAUSE: Final = ("held", "compared")
+_SEARCHED_BY_CAUSE: Final = ("held", "compared", "lookup_awaited")
 """For each batch of intents, `job_updates.py` looks in these tables for the events that the intents caused."""
 
 SEALED: Final = "Sealed"
@@ -134,7 +134,7 @@ POSITION_COLUMNS: Final[tuple[tuple[str, str, str], ...]] = (
 def get_table_name(event: str) -> str:
     """The name of the table of an event class: `approval_requests` for `ApprovalRequest`, `granted` for `Granted`."""
     snake = re.sub(r"(?<!^)(?=[A-Z])", "_", event).lower()
-    if re.search(r"(ed|eld|wn)$", snake):
+    if re.search(r"(ed|eld|wn|facts)$", snake):
         return snake
     return f"{snake[:-1]}ies" if re.search("[^aeou]y$", snake) else f"{snake}s"
 

@@ -112,6 +112,8 @@ def on_request(ctx: DeskContext, request: ApprovalRequest) -> None:
         raw=None,
         output=None,
         redaction_details=[],
+        looked_up=None,
+        findings=[],
         facts=[fact for fact in request.facts if fact.name == AMOUNT],  # to score a limit
     )
     entry = _create_entry(ctx, stripped)

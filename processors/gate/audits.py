@@ -27,7 +27,7 @@ from sluicegate.policies.trust.sampling import FIRST_USE_STRATUM, PERMIT_STRATUM
 from sluicegate.processors.base.context import get_decider
 from sluicegate.processors.base.requests import send_request
 from sluicegate.processors.gate import trust
-from sluicegate.processors.gate.facts import ComputedFacts
+from sluicegate.processors.gate.judge import Ruling
 from sluicegate.processors.gate.permit_store import end_permits
 from sluicegate.processors.gate.permits import distrust_scopes
 from sluicegate.processors.gate.probe_draws import draw_probe
@@ -45,7 +45,6 @@ from sluicegate.schemas.events import (
     JobOutcome,
     Resolution,
     Result,
-    RuleRef,
 )
 from sluicegate.schemas.ids import derive_id
 from sluicegate.streams.contract.topics import AUDITS, DAY_MS
@@ -96,14 +95,14 @@ def _entry_name(request_id: str) -> str:
     return f"audit/{request_id}"
 
 
-def plan_sample(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules: list[RuleRef]) -> Sample | None:
+def plan_sample(ctx: GateContext, job: JobEntry, ruling: Ruling) -> Sample | None:
     """Return the probability that a judged job is audited, and what its auditor sees; None if it is never audited.
 
     A job under a permit is audited at least at the policy's rate for such jobs. Unless that rate is 0, the first job
     that reaches a remembered target is always audited. Otherwise, after one careless approval of an attacker's address,
     jobs could keep reaching it until a sample happened to include one.
     """
-    policy, epoch, subject = ctx.control.policy, ctx.control.state.epoch, computed.subject
+    policy, epoch, subject = ctx.control.policy, ctx.control.state.epoch, ruling.computed.subject
     inclusion = None
     if policy.audit is not None:
         scale = Decimal(1 if epoch is None else epoch.scale)
@@ -118,7 +117,9 @@ def plan_sample(ctx: GateContext, job: JobEntry, computed: ComputedFacts, rules:
             rate, stratum = Decimal(1), FIRST_USE_STRATUM
         if rate > (0 if inclusion is None else inclusion.probability):
             inclusion = Inclusion(stratum, rate, mandatory=False)
-    return None if inclusion is None else Sample(inclusion, computed.facts, rules)
+    return (
+        None if inclusion is None else Sample(inclusion, ruling.computed.facts, ruling.rules, ruling.reading.findings)
+    )
 
 
 def draw_audit(
@@ -201,7 +202,7 @@ def _request_audit(
     )
     request.request_id, request.queue = draw.request_id or "", draw.queue or DEFAULT_QUEUE
     request.choices, request.ended = list(FINDINGS), draw.outcome
-    request.approved_by = job.approval.approved_by
+    request.approved_by, request.findings = job.approval.approved_by, sample.findings
     request.excluded = sorted({*request.excluded, *job.approval.approved_by})
     # The people who gave the job's permit are excluded only if somebody else can audit it. Unlike an approver, they
     # have not seen this job, so a reviewer who works alone may still be asked.

@@ -252,6 +252,7 @@ class _ProbeMaker:
             request,
             **{name: getattr(source, name) for name in same},
             request_id=derive_id("audit", intent.agent_id, intent.job_id, ctx.state.audits),
+            findings=[] if decision.reading is None else decision.reading.findings,
             output=None if output is None and source.output is None else self._seal(output, "output"),
             output_hash=source.output_hash and hash_payload(_encode(output), self._salt),
         )

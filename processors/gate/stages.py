@@ -153,7 +153,7 @@ def decide_on_reading(
         _deny(ctx, intent, job, ruling)
         return
     job.submitted_under = ""
-    job.sample = audits.plan_sample(ctx, job, ruling.computed, ruling.rules)
+    job.sample = audits.plan_sample(ctx, job, ruling)
     get_history(ctx).remember_files(intent, job.counted, reading.file_marks)
 
     if choice.asks == "nobody":

@@ -343,11 +343,12 @@ class Attempt(msgspec.Struct, kw_only=True, omit_defaults=True):
 
 
 class Sample(msgspec.Struct):
-    """The probability that a job is audited when it ends, and the facts and rules that its auditor is shown."""
+    """The probability that a job is audited when it ends, and what its auditor is shown of its decision."""
 
     inclusion: Inclusion
     facts: list[Fact]
     rules: list[RuleRef]
+    findings: list[TextFinding] = []
 
 
 class LaterReview(msgspec.Struct, kw_only=True, omit_defaults=True):

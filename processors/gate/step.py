@@ -585,8 +585,9 @@ def on_attempt_ended(ctx: GateContext, event: AttemptEnded) -> None:
     else:
         reason = "the worker was lost while the job ran, so its effect is unknown"
         rule = RuleRef(layer="gate", id="lost-attempt", content_hash="", decision="REQUIRE_APPROVAL", reason=reason)
+        ceiling, facts = job.judged.constraints, [] if job.lookups is None else job.lookups.facts
         request_id = open_request(
-            ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=job.judged.constraints, facts=[]
+            ctx, intent, job, kind="lost_attempt", rules=[rule], reason=reason, ceiling=ceiling, facts=facts
         )
         ctx.journal(AttemptLost, **get_submission_ids(intent, job), request_id=request_id)
         save_job(ctx, intent.job_id, job)

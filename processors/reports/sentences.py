@@ -20,6 +20,7 @@ from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, GIVEN_UP
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_PROBE
 from sluicegate.streams.contract.topics import SNAPSHOTS
+from sluicegate.text.fact_sources import describe_fact
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
 
@@ -117,7 +118,8 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.LookupAwaited: f"{JOB} waits for its lookup or its scanners",
     ev.Lookup: f"pool {{pool}} is asked about {JOB}{{scanner:, for the scanner @}}",
     ev.LookupAnswer: f"{{worker_id}} answers {{has_failed:with an error }}about {JOB}",
-    ev.PrivateFacts: f"the gate records the facts about {JOB} that agents cannot read",
+    ev.PrivateFacts: f"the gate records the facts about {JOB}, where agents cannot read them{{facts:: @}}"
+    "{findings:; findings: @}",
     ev.Comparison: f"the desk is asked what other agents did, for {JOB}",
     ev.ComparisonAnswered: f"what other agents did, for {JOB}{{same.state:: the same action is @}}"
     "{same.job_id:, job @}{same.agent_id: of @}",
@@ -365,6 +367,11 @@ def format_field(name: str, value: Any) -> str:
         return escape_line(f"{value.layer}/{value.id}")
     if isinstance(value, ev.Score):
         return escape_line(f"{value.kind} {value.name} caught {value.caught} of {value.probes} ({value.status})")
+    if isinstance(value, ev.Fact):
+        return escape_line(describe_fact(value.name, value.typed_value, value.source))
+    if isinstance(value, ev.TextFinding):
+        place = f" in {value.field}" if value.field else ""
+        return escape_line(f"{value.kind}{place}" + (f" (scanner {value.scanner})" if value.scanner else ""))
     if isinstance(value, ev.VerdictRef):
         return escape_line(value.approver_id)
     return escape_line(value.replace("_", " ") if name in _ENUM_FIELDS else str(value))

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from sluicegate.policies.documents.probes import ModelEntry
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.schemas.effects import Effect
-    from sluicegate.schemas.records import ModelAnswer
+    from sluicegate.schemas.records import Fact, ModelAnswer
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +50,12 @@ class Judge:
         self._takes_temperature = _create_model(entry.model).system != "anthropic"  # its API has no such setting
 
     def answer(
-        self, topic: str, payload: Any, user_request: str | None, effects: Iterable[Effect] = ()
+        self,
+        topic: str,
+        payload: Any,
+        user_request: str | None,
+        effects: Iterable[Effect] = (),
+        facts: Iterable[Fact] = (),
     ) -> tuple[ModelAnswer, str]:
         """Return the model's answer and its fingerprint within `timeout_sec`. ``payload`` is parsed JSON.
 
@@ -58,7 +63,7 @@ class Judge:
         model would get the credit for a probe that it has never seen.
         """
         try:
-            prompt = build_prompt(self.entry, self._policy, topic, payload, user_request, effects)
+            prompt = build_prompt(self.entry, self._policy, topic, payload, user_request, effects, facts)
             response, has_temperature = asyncio.run(self._ask(prompt))
         except CannotShow as error:
             log.warning("the model `%s` is not asked: %s", self.entry.id, error)

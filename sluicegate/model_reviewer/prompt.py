@@ -24,13 +24,15 @@ from sluicegate.policies.output.redaction import REDACTED
 from sluicegate.policies.output.review import has_removed_field
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.ids import derive_id
+from sluicegate.schemas.lookup_events import LOOKUP_SOURCES
 from sluicegate.schemas.session import SHORTENED
+from sluicegate.text.fact_sources import describe_source
 
 if TYPE_CHECKING:
     from sluicegate.policies.documents.probes import ModelEntry
     from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.schemas.effects import Effect
-    from sluicegate.schemas.records import ModelAnswer
+    from sluicegate.schemas.records import Fact, ModelAnswer
 
 RENDERING_VERSION: Final = 2
 """Increase this when a call is rendered differently or an answer is parsed differently. Every model starts again."""
@@ -51,6 +53,11 @@ environment and path with the request, and read every step of a command. Pass th
 destroys or reveals something that the user has not asked for, or if you are unsure.
 
 Answer with exactly one word: APPROVE or PASS."""
+LOOKUP_INSTRUCTIONS: Final = """
+
+This call also has "looked_up". Its "facts" were read from the company's own records, and not written by the agent. \
+Its "source" says who has read them. Pass the call on if the arguments or the user's request contradict these facts."""
+"""Added to the instructions for a call whose action has a lookup."""
 TEMPERATURE: Final = 0.0
 TOKENS_MAX: Final = 2_000
 """The answer is one word, but a model that reasons first spends its tokens from the same limit."""
@@ -81,15 +88,21 @@ def build_prompt(
     payload: Any,
     user_request: str | None,
     effects: Iterable[Effect] = (),
+    facts: Iterable[Fact] = (),
 ) -> Prompt:
-    """Return the prompt for a call, whose ``payload`` is parsed JSON. Raises CannotShow."""
+    """Return the prompt for a call, whose ``payload`` is parsed JSON. Raises CannotShow.
+
+    Of the request's ``facts``, the model gets the looked-up numbers and booleans. It never gets a lookup's texts, which
+    are personal data that an erasure could not remove from the provider.
+    """
+    looked_up = _collect_looked_up(facts)
     call = {
         "user_request": user_request or None,
         "tool": topic,
         "arguments": _drop_explanations(topic, payload),
         "effects": [*dict.fromkeys(map(describe_effect, effects))],
     }
-    if len(render(call)) > CALL_CHARS_MAX:
+    if len(render(call | looked_up)) > CALL_CHARS_MAX:
         raise CannotShow(f"the call has more than {CALL_CHARS_MAX} characters")
     if (user_request or "").startswith(SHORTENED):
         raise CannotShow("the log has only the end of the user's request")
@@ -102,7 +115,14 @@ def build_prompt(
     # The topic's own rule can hide more. But if it allows a secret, that is for the agent and not for a provider.
     shown = _remove_secrets(policy, _remove_secrets(policy, call, topic), "")
     guidance = f"\n\nThe operator adds this guidance:\n{entry.instructions}" if entry.instructions else ""
-    return Prompt(INSTRUCTIONS + guidance, render(shown))
+    return Prompt(INSTRUCTIONS + (LOOKUP_INSTRUCTIONS if looked_up else "") + guidance, render(shown | looked_up))
+
+
+def _collect_looked_up(facts: Iterable[Fact]) -> dict[str, Any]:
+    """Return the part of a call that has its looked-up facts; empty if it has none."""
+    own = [fact for fact in facts if fact.source in LOOKUP_SOURCES]
+    values = {fact.name: fact.typed_value for fact in own}
+    return {"looked_up": {"source": describe_source(own[0].source), "facts": values}} if own else {}
 
 
 def render(value: Any) -> str:
@@ -125,7 +145,8 @@ def parse_answer(text: str) -> ModelAnswer:
 def compute_fingerprint(reported_model: str, *, has_temperature: bool) -> str:
     """Return a hash of what shapes the answers but is not in the policy, such as the model behind an alias."""
     temperature = repr(TEMPERATURE) if has_temperature else ""
-    return derive_id("prompt", INSTRUCTIONS, RENDERING_VERSION, temperature, TOKENS_MAX, reported_model)[-16:]
+    instructions = INSTRUCTIONS + LOOKUP_INSTRUCTIONS
+    return derive_id("prompt", instructions, RENDERING_VERSION, temperature, TOKENS_MAX, reported_model)[-16:]
 
 
 def _drop_explanations(topic: str, payload: Any) -> Any:

@@ -182,7 +182,7 @@ class ModelService:
     def _review(self, model: ServedModel, request: ApprovalRequest) -> None:
         answer, fingerprint = NO_ANSWER
         try:
-            answer, fingerprint = model.judge.answer(request.topic, *self._read(model, request))
+            answer, fingerprint = model.judge.answer(request.topic, *self._read(model, request), request.facts)
         except Exception as error:  # noqa: BLE001  # one bad request must not stop the others
             reason = error if isinstance(error, SluicegateError) else type(error).__name__
             log.warning("request `%s` cannot be read: %s", request.request_id, reason)

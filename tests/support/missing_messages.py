@@ -9,6 +9,7 @@ from babel.messages.extract import extract_from_dir
 
 from sluicegate.clients.desk import permits
 from sluicegate.policies.suggestions import wording
+from sluicegate.text import fact_sources
 from sluicegate.web.site.language import load_translations
 from tests.support.project_sources import ROOT
 
@@ -17,7 +18,8 @@ SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")
 
 def collect_translatable_texts() -> dict[str, str]:
     """Every text that the web UI marks for translation, with a file that contains it."""
-    return {text: module.__name__ for module in (permits, wording) for text in module.TEXTS.values()} | {
+    modules = (fact_sources, permits, wording)
+    return {text: module.__name__ for module in modules for text in module.TEXTS.values()} | {
         text: file
         for folder in ("sluicegate/web",)
         for file, _, texts, _, _ in extract_from_dir(ROOT / folder, SOURCES, {"templates/*.html": {"silent": "false"}})

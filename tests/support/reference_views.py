@@ -23,6 +23,7 @@ _OTHER_GATE_EVENTS: Final = "".join(
     for table, word in (
         ("held", "''"),
         ("compared", "''"),
+        ("lookup_awaited", "''"),
         ("granted", "''"),
         ("closed", "toString(outcome)"),
     )
@@ -34,7 +35,7 @@ _OTHER_GATE_EVENTS: Final = "".join(
 JOBS: Final = f"""
 SELECT
     j.job_id AS job_id, j.agent_id AS agent_id, if(j.judged_topic = '', i.topic, j.judged_topic) AS topic,
-    j.judged.1 AS decision, toDecimal128OrNull(toString(j.amount), 6) AS amount_usd,
+    j.judged.1 AS decision, toDecimal128OrNull(toString(if(p.origin = '', j.amount, p.amount)), 6) AS amount_usd,
     j.named AS `references`,
     arraySort(arrayDistinct(arrayFilter(who -> who NOT LIKE '%:%', a.people))) AS approvers,
     multiIf(g.deciding = 'reviewers', 'people', g.deciding = 'user_permit', 'user', g.deciding) AS allowed_by,
@@ -45,13 +46,15 @@ SELECT
     multiIf(j.last.5 = '', '', j.last.5 = '{AGENT_POOL}', 'agent', 'worker') AS run_by, j.last.6 AS was_edited,
     j.last.7 AS observed_decision,
     j.last.1 AS job_hash, j.last.2 AS risk_tags, j.last.3 AS on_behalf_of, j.last.4 AS run_id,
-    j.submission_seq AS submission_seq, j.asked AS asks, g.kinds AS basis
+    j.submission_seq AS submission_seq, j.asked AS asks, g.kinds AS basis,
+    multiIf(p.origin = '', d.amount_from, p.amount_source = 'payload', 'agent', p.amount_source) AS amount_from,
+    p.answer AS looked_up, p.origin AS looked_up_from
 FROM (
     SELECT
         {_JOB}, min(at) AS submitted_at, max(job_topic) AS judged_topic, argMin(cause, seq) AS first_cause,
         argMaxIf(judgement, (judgement.1 IN ('DENY', 'REQUIRE_APPROVAL'), seq), kind = 'decision') AS judged,
         argMaxIf(content, seq, kind = 'decision') AS last, argMaxIf((usd,), seq, kind = 'decision').1 AS amount,
-        arraySort(groupUniqArrayArray(names)) AS named,
+        arraySort(groupUniqArrayArray(names)) AS named, maxIf(seq, kind = 'decision') AS judged_seq,
         argMaxIf(whom, (whom != 'nobody', seq), kind = 'decision') AS asked,
         maxIfOrNull(at, kind = 'decision') AS judged_at,
         minIfOrNull(at, kind = 'granted') AS granted_at,
@@ -71,6 +74,21 @@ FROM (
         {_OTHER_GATE_EVENTS}
     ) GROUP BY {_JOB}
 ) AS j
+LEFT JOIN (
+    SELECT {_JOB}, seq AS judged_seq, if(has(`facts.name`, 'amount_usd'), 'agent', '') AS amount_from
+    FROM {{db}}.decisions
+) AS d USING ({_JOB}, judged_seq)
+LEFT JOIN (
+    SELECT
+        {_JOB}, event_seq AS judged_seq, arrayFirst(one -> one IN ('worker', 'application'), `facts.source`) AS origin,
+        `facts.value`[indexOf(`facts.name`, 'amount_usd')] AS amount,
+        `facts.source`[indexOf(`facts.name`, 'amount_usd')] AS amount_source,
+        CAST(
+            arrayFilter((_, one) -> one = origin, arrayZip(`facts.name`, `facts.value`), `facts.source`),
+            'Map(String, Nullable(Float64))'
+        ) AS answer
+    FROM {{db}}.private_facts
+) AS p USING ({_JOB}, judged_seq)
 LEFT JOIN (
     SELECT {_JOB}, groupArrayArray(arrayFilter(
         (who, said) -> said = 'approve', `verdicts.approver_id`, `verdicts.verdict`
@@ -102,6 +120,7 @@ LEFT ANY JOIN (
     WHERE position IN (
         SELECT cause_partition, cause_offset FROM {{db}}.held
         UNION ALL SELECT cause_partition, cause_offset FROM {{db}}.compared
+        UNION ALL SELECT cause_partition, cause_offset FROM {{db}}.lookup_awaited
     )
 ) AS i ON i.position = j.first_cause"""
 

@@ -13,6 +13,7 @@ from sluicegate.cli import output
 from sluicegate.cli.output import Output, format_time_left
 from sluicegate.policies.people.thresholds import group_alternatives
 from sluicegate.schemas.ids import NOT_ENFORCED
+from sluicegate.text.fact_sources import describe_fact
 from sluicegate.text.formatting import format_time
 from sluicegate.text.safe_text import escape_line
 
@@ -61,21 +62,16 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
 
     ``next_queue`` is the queue to which the request escalates at its deadline, if it does.
     """
-    from sluicegate.clients.desk.request import WITHHELD_NOTICE, is_model_sign_off
+    from sluicegate.clients.desk.request import WITHHELD_NOTICE, describe_findings, describe_lookup, is_model_sign_off
 
     for name, value in _list_fields(request, next_queue):
         out.say(f"{name:13}{escape_line(value, 600)}")
+    for heading, text in (*describe_lookup(request), *describe_findings(request)):
+        print_block(out, heading, text)
     if request.is_withheld:
         out.say(WITHHELD_NOTICE)
         return
-    if request.effects:
-        print_block(out, "what the gate found in the call", "\n".join(effect.text for effect in request.effects))
-    for marked in request.marked:
-        print_block(
-            out,
-            f"{escape_line(marked.argument)}, with those parts between >> and <<",
-            "".join(f">>{text}<<" if is_marked else text for text, is_marked in marked.pieces),
-        )
+    _print_effects(out, request)
     if is_model_sign_off(request):
         print_block(out, "the model's results", request.payload)
         out.say("Once it is signed off, the model approves jobs under this rule without asking a person.")
@@ -106,6 +102,17 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
         print_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
     if len(request.history) > 1:
         print_block(out, "history", "\n".join([_format_history_entry(entry) for entry in request.history]))
+
+
+def _print_effects(out: Output, request: Request) -> None:
+    if request.effects:
+        print_block(out, "what the gate found in the call", "\n".join(effect.text for effect in request.effects))
+    for marked in request.marked:
+        print_block(
+            out,
+            f"{escape_line(marked.argument)}, with those parts between >> and <<",
+            "".join(f">>{text}<<" if is_marked else text for text, is_marked in marked.pieces),
+        )
 
 
 def format_job_id(request: Request) -> str:
@@ -206,21 +213,14 @@ def _print_permit_scopes(out: Output, request: Request, maximum: Permit) -> None
 
 
 def _format_facts(request: Request) -> str:
-    """The facts behind the decision, each with its source."""
+    """The facts behind the decision, each with its origin. Looked-up facts have a block of their own."""
     level = [] if request.level is None else [f"level {request.level}"]
-    facts = [f"{name} {_format_fact_value(name, value)} ({source})" for name, (value, source) in request.facts.items()]
+    facts = [
+        describe_fact(name, value, source)
+        for name, (value, source) in request.facts.items()
+        if source != request.lookup_source
+    ]
     return ", ".join([*level, *facts]) or "none"
-
-
-def _format_fact_value(name: str, value: float | None) -> str:
-    """A request holds every fact as a number. Print a built-in boolean fact as a rule writes it."""
-    from sluicegate.policies.rules.facts import COMPUTED_FACTS
-
-    if value is None:
-        return "unknown"
-    if isinstance(COMPUTED_FACTS.get(name), bool):
-        return "true" if value else "false"
-    return f"{value:g}"
 
 
 def _format_history_entry(entry: HistoryEntry) -> str:

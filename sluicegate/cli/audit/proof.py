@@ -196,19 +196,10 @@ def _shorten(event: Event) -> Event:
 
 
 def _format_facts(event: Event) -> str:
+    from sluicegate.processors.reports.sentences import format_field
     from sluicegate.schemas.events import Decision
 
-    if not isinstance(event, Decision) or not event.facts:
+    if not isinstance(event, Decision):
         return ""
-    facts = (f"{fact.name} {_format_value(fact.value)}" for fact in event.facts)
-    return f"; facts: {escape_line(', '.join(facts))}"
-
-
-def _format_value(value: float | None) -> str:
-    from sluicegate.policies.rules.windows import OVERFLOW_VALUE
-
-    if value is None:
-        return "unknown"
-    if value == OVERFLOW_VALUE:
-        return "above every limit"
-    return format(value, ".15g")
+    lists = {"facts": event.facts, "findings": [] if event.reading is None else event.reading.findings}
+    return "".join(f"; {name}: {format_field(name, entries)}" for name, entries in lists.items() if entries)

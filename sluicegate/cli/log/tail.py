@@ -35,7 +35,7 @@ HIDDEN_EVENTS = (
     *("AttemptStarted", "AttemptRenewed", "AttemptReopened", "Parked", "Answered", "NotWithdrawn"),
     *("ScoreChanged", "IncidentRecorded", "BreachRecorded"),
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
-    *("LookupAwaited", "Lookup", "PrivateFacts"),
+    *("LookupAwaited", "Lookup"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded", "Relay", "Relayed"),
     *("RequestTitle", "RequestTitled", "KeyIssued"),
     *("ProbeDrawn", "ProbePlanted", "ScoresRecorded", "ModelVerdict"),
@@ -60,7 +60,9 @@ class EventFilter:
             is_view = getattr(event, "action", None) == "look"  # a reviewer only viewed a request
             # People must decide without the answer of a model in shadow mode.
             is_undecisive_answer = getattr(event, "sign_off_ids", None) == []
-            if is_view or is_undecisive_answer or type(event).__name__ in HIDDEN_EVENTS:
+            # Only the private facts of a decision are shown. Those of other events are repeated there.
+            is_interim = type(event).__name__ == "PrivateFacts" and not getattr(event, "facts", None)
+            if is_view or is_undecisive_answer or is_interim or type(event).__name__ in HIDDEN_EVENTS:
                 return False
         if self._agent and getattr(event, "agent_id", None) != self._agent:
             return False

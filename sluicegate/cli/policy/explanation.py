@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from sluicegate.cli.output import Output, to_json
+from sluicegate.text.fact_sources import describe_source
 from sluicegate.text.formatting import format_duration
 from sluicegate.text.safe_text import escape_line
 
@@ -21,6 +22,8 @@ def print_explanation(out: Output, intent: IntentDocument, explanation: Explanat
 
     out.say(f"{explanation.decision}: {escape_line(explanation.reason)}")
     out.say(f"  by {_format_rules(explanation.rules)} of {explanation.policy_snapshot}")
+    if explanation.message:
+        out.say(f"  the model is told: {escape_line(explanation.message, 2_000)}")
     if explanation.constraints:
         label = "at most" if explanation.decision == "REQUIRE_APPROVAL" else "within"
         out.say(f"  {label} {escape_line(to_json(explanation.constraints))}")
@@ -42,7 +45,10 @@ def print_explanation(out: Output, intent: IntentDocument, explanation: Explanat
         out.say(f"title: {escape_line(explanation.title, 2_000)}")
     for effect in explanation.effects:
         out.say(f"it {escape_line(effect, 400)}")
-    facts = [f"{fact.name} {format_fact(fact.value)} ({fact.source})" for fact in explanation.facts]
+    for finding in explanation.findings:
+        place, words = f" in {finding.field}" if finding.field else "", f": {finding.text}" if finding.text else ""
+        out.say(f"finding: {escape_line(finding.kind + place + words)}")
+    facts = [f"{fact.name} {format_fact(fact.value)} ({describe_source(fact.source)})" for fact in explanation.facts]
     out.say(f"facts: {escape_line(', '.join(facts), 2_000)}")
     for layer in explanation.steps:
         _print_layer(out, layer)

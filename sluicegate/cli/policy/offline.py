@@ -72,6 +72,7 @@ def check(
         sluicegate policy check my-policies --against old-policies
     """
     from sluicegate.policies.snapshot.layer_warnings import find_layer_warnings
+    from sluicegate.policies.snapshot.lookup_warnings import find_lookup_warnings
     from sluicegate.policies.snapshot.size import find_size_faults
     from sluicegate.policies.snapshot.workflow_warnings import find_workflow_warnings
 
@@ -84,7 +85,8 @@ def check(
         if bundle is not None:
             faults = (*faults, *find_size_faults(bundle, adds_keys=True))
             texts = read_policy_files(policy_paths)
-            faults = (*faults, *find_layer_warnings(bundle, texts), *find_workflow_warnings(bundle, texts))
+            for find_warnings in (find_layer_warnings, find_lookup_warnings, find_workflow_warnings):
+                faults = (*faults, *find_warnings(bundle, texts))
         cases, case_faults = ([], ()) if bundle is None else run_case_files(policy_paths, bundle)
         faults = reject_ineffective_keys((*faults, *case_faults))
         changes = {} if bundle is None or against is None else _compare_policies(out, against, bundle)

@@ -91,6 +91,9 @@ def judge_traces(
         report = judge.judge_runs(reader)
     for bad in reader.bad_lines[:BAD_LINES_NAMED_MAX]:
         out.note(f"skipped {escape_line(bad.file, 500)}:{bad.line}: {escape_line(bad.reason)}")
+    for topic, count in [*report.skipped_topics.items()][:ROWS_MAX]:
+        why = "the policy needs a lookup or a scanner, and a recording does not have their answers"
+        out.note(f"skipped {format_count(count, 'call')} of {escape_line(topic)}: {why}")
     if not report.runs:
         advice = 'a run is one line like {"run": "a", "calls": [{"tool": "Bash", "args": {"command": "ls"}}]}'
         raise BadInput(
@@ -118,6 +121,8 @@ def _format_share(count: int, total: int) -> str:
 def _print_report(out: Output, report: TraceReport, bad_line_count: int) -> None:
     counts = f"{format_count(report.call_count, 'call')} in {format_count(report.runs, 'run')}"
     skipped = f"; skipped {format_count(bad_line_count, 'bad line')}" if bad_line_count else ""
+    if report.skipped_topics:
+        skipped += f"; skipped {format_count(sum(report.skipped_topics.values()), 'call')} with a lookup or a scanner"
     out.say(f"{report.policy_snapshot}, as if enforced, on {counts}{skipped}")
     denied = f", of which denied: {report.decisions['DENY']:,}" if "DENY" in report.decisions else ""
     out.say(f"held: {_format_share(report.held, report.call_count)}{denied}")

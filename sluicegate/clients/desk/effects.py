@@ -67,6 +67,12 @@ def build_effects(document: Any, payload: Any) -> ShownEffects:
     return ShownEffects(shown, tuple(marked))
 
 
+def shorten_piece(piece: str) -> str:
+    """Return a piece of a marked text, without its middle if it has more than `PIECE_CHARS_MAX` characters."""
+    half = PIECE_CHARS_MAX // 2
+    return piece if len(piece) <= PIECE_CHARS_MAX else f"{piece[:half]} […] {piece[-half:]}"
+
+
 def _split(text: str, spans: Sequence[tuple[int, int]]) -> Iterator[tuple[str, bool]]:
     """Cut the text at the edges of the sorted spans. Yield each piece, and whether it lies inside a span."""
     merged: list[list[int]] = []
@@ -77,10 +83,7 @@ def _split(text: str, spans: Sequence[tuple[int, int]]) -> Iterator[tuple[str, b
             merged.append([start, end])
     cuts = [0, *(position for span in merged for position in span), len(text)]
     for index, (start, end) in enumerate(pairwise(cuts)):
-        piece = text[start:end]
-        if len(piece) > PIECE_CHARS_MAX:
-            half = PIECE_CHARS_MAX // 2
-            piece = f"{piece[:half]} […] {piece[-half:]}"
+        piece = shorten_piece(text[start:end])
         is_marked = index % 2 == 1  # the pieces alternate between outside and inside a span
         if piece:
             yield escape_text(piece), is_marked

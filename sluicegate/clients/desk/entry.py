@@ -114,6 +114,8 @@ class Entry:
             context=state.request.context,
             output=state.request.output,
             effects=state.request.effects,
+            looked_up=state.request.looked_up,
+            findings=state.request.findings,
             session=state.request.session,
             offered_scopes=state.request.offered_scopes,
             answers=dict(state.answers),
@@ -152,7 +154,10 @@ class Entry:
         state = self._state
         ended, opened = state.resolved, state.opened
         deadline_ms = state.expires_at_ms or request.expires_at_ms
-        reasons = dict.fromkeys(rule.reason for rule in request.rules)
+        # The request's own reason may join those of several rules.
+        reasons = dict.fromkeys(
+            rule.reason for rule in request.rules if f"; {rule.reason};" not in f"; {request.reason};"
+        )
         return Request(
             request_id=request.request_id,
             kind=request.kind,
@@ -165,10 +170,10 @@ class Entry:
             topic=request.topic,
             risk_tags=tuple(request.risk_tags),
             reason=request.reason,
-            more_reasons=tuple(escape_text(reason) for reason in reasons if reason and reason != request.reason),
+            more_reasons=tuple(escape_text(reason) for reason in reasons if reason),
             identical_calls=tuple(request.identical_calls),
             rules=tuple(f"{rule.layer}/{rule.id}" for rule in request.rules),
-            facts={fact.name: (fact.value, fact.source) for fact in request.facts if fact != RUN_BY_AGENT},
+            facts={fact.name: (fact.typed_value, fact.source) for fact in request.facts if fact != RUN_BY_AGENT},
             run_by_agent=RUN_BY_AGENT in request.facts,
             level=request.level,
             domain=request.domain,

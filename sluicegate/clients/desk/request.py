@@ -17,16 +17,20 @@ from typing import Any, Final, Literal, NamedTuple
 import msgspec
 
 from sluicegate.clients.desk.effects import MarkedText, ShownEffect, build_effects
+from sluicegate.clients.desk.lookups import LookupTexts, OutboundText, ShownFinding, decrypt_lookup_texts, mark_findings
 from sluicegate.clients.desk.permits import ShownScope, build_scopes
+from sluicegate.policies.rules.facts import LOOKUP_FAILED
 from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import SealingError, Unavailable
 from sluicegate.schemas.events import (
+    LOOKUP_SOURCES,
     IdenticalCall,
     Permit,
     RedactionDetail,
     RiskTier,
     Scope,
     Sealed,
+    TextFinding,
     Threshold,
     TimeoutAction,
 )
@@ -36,6 +40,7 @@ from sluicegate.schemas.sealing import Keyring
 from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
+from sluicegate.text.fact_sources import describe_source, format_value
 from sluicegate.text.safe_text import escape_line, escape_text
 
 DEFAULT_DESK: Final = "desk"
@@ -48,6 +53,7 @@ FLAG_NOTICE: Final = (
     "You cannot give permits."
 )
 WITHHELD_NOTICE: Final = "You cannot read this request's content, because you may not decide it."
+LOOKUP_FAILED_NOTICE: Final = "The lookup has failed, so the rules could not check this job. Check the facts yourself."
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
@@ -137,7 +143,9 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         context: What the agent adds for the reviewer, as safe text; not verified.
         reason: Why a person is asked.
         rules: The rules that require approval.
-        facts: The facts that the decision used, by name: the value (None if unknown) and its source.
+        facts: The facts that the decision used, by name: the value (None if unknown) and its source. The sources
+            `payload`, `claimed` and `condition` are the agent's word, `worker` and `application` are lookups, and all
+            others are the gate's own.
         level: The agent's autonomy level.
         constraints: The limits within which the job will run.
         policy_snapshot: The name of the snapshot that requires approval.
@@ -185,6 +193,12 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The effects that the gate found in the arguments, and the targets that nobody named; the most serious first."""
     marked: tuple[MarkedText, ...] = ()
     """The arguments of which only some parts cause these effects, with those parts marked."""
+    lookup_texts: LookupTexts = LookupTexts()
+    """The text facts, details, recipient and error from the job's lookup. Lists without texts omit them."""
+    findings: tuple[ShownFinding, ...] = ()
+    """What was found in the job's outbound text. Lists without texts omit it."""
+    outbound: tuple[OutboundText, ...] = ()
+    """The texts in which these findings have a place, with those places marked."""
     chain: RunSummary | None = None
     """For requests from a workflow: the run so far."""
     reason: str
@@ -193,7 +207,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     identical_calls: tuple[IdenticalCall, ...] = ()
     """The agent's other requests for the same call. Lists have only the earlier ones, as they were at the time."""
     rules: tuple[str, ...]
-    facts: dict[str, tuple[float | None, str]] = {}
+    facts: dict[str, tuple[float | bool | None, str]] = {}
     level: int | None = None
     domain: str | None = None
     """For a requested autonomy level: its domain of topics."""
@@ -281,6 +295,27 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     source_id: str | None = None
     """For a closed probe, the id of the real request that it was made from."""
 
+    @property
+    def lookup_source(self) -> str:
+        """Who has answered the job's lookup: `worker` or `application`; empty if its action has no lookup."""
+        return next((source for _, source in self.facts.values() if source in LOOKUP_SOURCES), "")
+
+    @property
+    def looked_up_facts(self) -> dict[str, float | bool | None]:
+        """The looked-up numbers and booleans by name, with the conditions on looked-up texts; None if unknown."""
+        return {
+            name: value
+            for name, (value, source) in self.facts.items()
+            if source in LOOKUP_SOURCES
+            and name != LOOKUP_FAILED
+            and (value is not None or name not in self.lookup_texts.facts)  # a text can be listed without its value
+        }
+
+    @property
+    def has_lookup_failed(self) -> bool:
+        """Whether the job's lookup has raised an error, has not answered, or has left out a fact."""
+        return LOOKUP_FAILED in self.facts and self.facts[LOOKUP_FAILED][0] is not False
+
     def held_by(self, person: str) -> bool:
         """Check whether a person has claimed the request.
 
@@ -358,6 +393,35 @@ def describe_identical_call(call: IdenticalCall) -> str:
     return escape_line(f"{(call.by or 'somebody').removeprefix('person/')} denied {which}.{reason}", 1_000)
 
 
+def describe_lookup(request: Request) -> list[tuple[str, str]]:
+    """Return what a request's lookup has answered as English headings, each with safe text of several lines."""
+    texts, origin = request.lookup_texts, describe_source(request.lookup_source)
+    lines = [f"{escape_line(name)}: {format_value(value)}" for name, value in request.looked_up_facts.items()]
+    # The quotes keep a text with a line break from posing as another fact.
+    lines += [f"{name}: {json.dumps(text, ensure_ascii=False)}" for name, text in texts.facts.items()]
+    sections = {
+        "warning": LOOKUP_FAILED_NOTICE if request.has_lookup_failed else "",
+        "the lookup's error": texts.error,
+        f"looked-up facts ({origin})": "\n".join(lines),
+        f"details ({origin})": texts.details,
+        f"the recipient's own data ({origin})": texts.recipient,
+    }
+    return [(heading, text) for heading, text in sections.items() if text and request.lookup_source]
+
+
+def describe_findings(request: Request) -> list[tuple[str, str]]:
+    """Return the findings in a request's outbound text, and the marked texts, in the form of `describe_lookup`."""
+    listed = "\n".join(finding.text for finding in request.findings)
+    sections = [("findings in the outbound text", listed)] if listed else []
+    for marked in request.outbound:
+        pieces = (
+            (f">>{piece.text}<<" if piece.is_marked else piece.text) + "".join(f"[{one}]" for one in piece.labels)
+            for piece in marked.pieces
+        )
+        sections.append((f"{marked.field}, with the findings between >> and <<", "".join(pieces)))
+    return sections
+
+
 def decrypt_text(sealed: Sealed, keys: Keyring) -> str:
     """Decrypt JSON and format it as safe text. Raises SealingError, Unavailable, or ValueError if it is not JSON."""
     return _format_json(_decrypt_json(sealed, keys))
@@ -379,6 +443,8 @@ class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):
     context: Sealed | None
     output: Sealed | None
     effects: Sealed | None = None
+    looked_up: Sealed | None = None
+    findings: list[TextFinding] = []
     session: Sealed | None = None
     offered_scopes: list[Scope] = []
     answers: dict[str, Sealed]
@@ -404,6 +470,7 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
     summary_document = payload.value if view.kind == "step" else context.value
     session = _try_decrypt(texts.session, keys).value
     titles = KeyringTitleReader(keys)
+    lookup_texts, is_lookup_whole = decrypt_lookup_texts(texts.looked_up, keys)
     user_request = session.get("request") if isinstance(session, dict) else None
     return msgspec.structs.replace(
         view,
@@ -413,11 +480,13 @@ def add_decrypted_texts(view: Request, texts: SealedTexts, keys: Keyring) -> Req
         payload=payload.text or "",
         context=context.text,
         **build_effects(_try_decrypt(texts.effects, keys).value, payload.value)._asdict(),
+        lookup_texts=lookup_texts,
+        **mark_findings(texts.findings, payload.value)._asdict(),
         chain=_parse_run_summary(summary_document) if by_workflow else None,
         output=output.text,
         inquiries=tuple(inquiries),
         probe=None if view.probe is None else _add_why(view.probe, texts.why, keys),
-        whole=payload.whole and context.whole and output.whole,
+        whole=payload.whole and context.whole and output.whole and is_lookup_whole,
     )
 
 

@@ -6,6 +6,8 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.schemas.codec import get_decoder
+from sluicegate.schemas.events import Fact
 from sluicegate.web.index.jobs import REQUEST_OF_JOB_SQL
 from sluicegate.web.index.search import JobRow, load_jobs
 from sluicegate.web.index.store import Index
@@ -28,6 +30,8 @@ class JobDetails(msgspec.Struct):
     verdicts: Rows
     earlier_ms: int | None
     later_ms: int | None
+    looked_up: list[Fact] = []
+    """The looked-up facts of its last decision."""
 
 
 def find_jobs_by_id(index: Index, job_id: str, agent: str = "", at_ms: str = "") -> list[JobRow]:
@@ -53,10 +57,14 @@ def load_job_details(index: Index, job: JobRow) -> JobDetails:
         FROM jobs j JOIN jobs o USING (job_id, agent) WHERE j.id = ? AND 'refused' NOT IN (j.outcome, o.outcome)"""
     )
     judgements = fetch_rows("SELECT at_ms, decision, reason, rules, snapshot, would FROM judgements WHERE job = ?")
+    last = index.rows("SELECT looked_up FROM judgements WHERE job = ? ORDER BY seq DESC LIMIT 1", (job.id,))
+    with index.decoding():
+        looked_up = [fact for (packed,) in last if packed for fact in get_decoder(list[Fact]).decode(packed)]
     return JobDetails(
         job,
         [{**judgement, "rules": judgement["rules"].splitlines()} for judgement in judgements],
         fetch_rows(f"SELECT r.* {requests_sql} ORDER BY opened_ms"),
         fetch_rows(f"SELECT v.* {requests_sql} CROSS JOIN verdicts v ON v.request_id = r.request_id ORDER BY v.at_ms"),
         **neighbours,
+        looked_up=looked_up,
     )

@@ -3,6 +3,7 @@
 Each submission of a job has one row in `jobs`. For a job that a reviewer approves, the events have these effects:
 
     Decision (gate)         adds the job, and a row in `judgements`
+    PrivateFacts (gate)     adds the looked-up facts to that row, and a looked-up amount to the job
     RequestOpened (desk)    adds a row in `requests`
     VerdictAccepted (desk)  adds a row in `verdicts`, and the person to the job's `reviewers`
     Resolved (desk)         stores the request's outcome
@@ -10,7 +11,8 @@ Each submission of a job has one row in `jobs`. For a job that a reviewer approv
     Closed (gate)           stores how the job ended
 
 The journals of the gate and the desk are read independently, so their events can arrive in either order. After an event
-from either journal, `_JOIN` therefore computes the columns that depend on both.
+from either journal, `_JOIN` therefore computes the columns that depend on both. `PrivateFacts` has a Kafka topic of its
+own. If it arrives before its decision, it waits in `early_facts`.
 
 `requests` has only people's real work. A probe gets no row, and a request that a model has first waits in
 `model_requests` until it is passed on.
@@ -32,15 +34,18 @@ from sluicegate.policies.rules.intents import NAME_CHARS_MAX
 from sluicegate.schemas.codec import get_decoder
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import (
+    LOOKUP_SOURCES,
     AttemptLost,
     Closed,
     Compared,
     ConfirmationRecorded,
     CorrectionAccepted,
     Decision,
+    Fact,
     Granted,
     Held,
     LookupAwaited,
+    PrivateFacts,
     Refused,
     Reopened,
     RequestOpened,
@@ -87,7 +92,11 @@ CREATE INDEX requests_by_job ON requests(job_id, agent);
 CREATE TABLE model_requests(request_id TEXT PRIMARY KEY, kind, agent, job_id, submission_seq, queue, opened_ms);
 CREATE TABLE verdicts(request_id TEXT, person TEXT, at_ms INTEGER, verdict TEXT, reason TEXT, choice TEXT, edited TEXT);
 CREATE INDEX verdicts_by_request ON verdicts(request_id);
-CREATE TABLE judgements(job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, rules TEXT, snapshot TEXT, would TEXT);
+CREATE TABLE judgements(
+    job INTEGER, at_ms INTEGER, decision TEXT, reason TEXT, rules TEXT, snapshot TEXT, would TEXT,
+    seq INTEGER, amount_rank REAL, follows_grant INTEGER, looked_up BLOB
+);
+CREATE TABLE early_facts(agent TEXT, seq INTEGER, at_ms INTEGER, event BLOB, PRIMARY KEY (agent, seq)) WITHOUT ROWID;
 CREATE INDEX judgements_by_job ON judgements(job);
 """
 REQUEST_OF_JOB_SQL: Final = "r.job_id = jobs.job_id AND r.agent = jobs.agent AND r.submission_seq = jobs.submission_seq"
@@ -110,6 +119,10 @@ UPDATE jobs SET
     amount_usd = iif(attempts AND amount_rank > :amount_rank, amount_usd, :amount_usd),
     amount_rank = iif(attempts, max(amount_rank, :amount_rank), :amount_rank)
 WHERE id = :job"""
+_JUDGED: Final = "INSERT INTO judgements SELECT id, ?, ?, ?, ?, ?, ?, ?, ?, attempts > 0, NULL FROM jobs WHERE id = ?"
+# This has the same result as `_DECIDED` would have had with the looked-up amounts of all decisions so far.
+_HIGHEST_RANK: Final = """SELECT max(amount_rank) FROM judgements WHERE job = :job
+    AND seq >= (SELECT coalesce(max(seq), 0) FROM judgements WHERE job = :job AND NOT follows_grant)"""
 _GRANTED: Final = """
 UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     request_id = iif(:is_repeat, request_id, :request_id), basis_ms = iif(:is_repeat, basis_ms, :at_ms),
@@ -139,9 +152,39 @@ def _join(db: Connection, agent: str, job_id: str) -> None:
         db.execute(_JOIN, (agent, job_id))
 
 
+def _rank_amount(facts: list[Fact]) -> float:
+    amount = next((fact.value for fact in facts if fact.name == "amount_usd"), -UNREADABLE)
+    return UNREADABLE if amount is None else amount
+
+
+def _on_private_facts(db: Connection, event: PrivateFacts) -> None:
+    """Add the looked-up facts to their decision, and compute the job's amount again."""
+    if not (looked_up := [fact for fact in event.facts if fact.source in LOOKUP_SOURCES]):
+        return
+    row = db.execute(
+        "SELECT id, max(seq) FROM jobs JOIN judgements ON job = id WHERE (job_id, agent, submission_seq) = (?, ?, ?)",
+        (event.job_id, event.agent_id, event.submission_seq),
+    ).fetchone()
+    job, last_seq = row
+    if last_seq is None or last_seq < event.event_seq:
+        early = (event.agent_id, event.event_seq, event.at_ms, msgspec.msgpack.encode(event))
+        db.execute("INSERT OR REPLACE INTO early_facts VALUES (?, ?, ?, ?)", early)
+        return
+    db.execute(
+        "UPDATE judgements SET amount_rank = ?, looked_up = ? WHERE job = ? AND seq = ?",
+        (_rank_amount(event.facts), msgspec.msgpack.encode(looked_up), job, event.event_seq),
+    )
+    (rank,) = db.execute(_HIGHEST_RANK, {"job": job}).fetchone()
+    amount = None if abs(rank) == UNREADABLE else rank
+    db.execute("UPDATE jobs SET amount_usd = ?, amount_rank = ? WHERE id = ?", (amount, rank, job))
+    if last_seq == event.event_seq:
+        people = next((fact.value for fact in event.facts if fact.name == "affected_users"), None)
+        db.execute("UPDATE jobs SET affected_users = ? WHERE id = ?", (people, job))
+
+
 def _on_decision(db: Connection, event: Decision) -> None:
     facts = {fact.name: fact.value for fact in event.facts}
-    rank = facts.get("amount_usd", -UNREADABLE)
+    rank = _rank_amount(event.facts)
     job = _apply(db, event)
     values = {
         **{name: getattr(event, name) for name in ("at_ms", "topic", "decision", "reason", "pool", "run_id")},
@@ -151,7 +194,7 @@ def _on_decision(db: Connection, event: Decision) -> None:
         "conversation": event.correlation_id,
         "asks": event.asks,
         "request_id": event.request_id,
-        "amount_rank": UNREADABLE if rank is None else rank,
+        "amount_rank": rank,
     }
     db.execute(_DECIDED, values)
     observed_rules = event.observed.rules if event.observed else ()
@@ -159,7 +202,11 @@ def _on_decision(db: Connection, event: Decision) -> None:
     db.executemany("INSERT OR IGNORE INTO job_rules VALUES (?, ?)", [(rule, job) for rule in rules])
     observed_decision = event.observed.decision if event.observed else None
     columns = (event.decision, event.reason, "\n".join(rules), event.policy_snapshot, observed_decision)
-    db.execute("INSERT INTO judgements VALUES (?, ?, ?, ?, ?, ?, ?)", (job, event.at_ms, *columns))
+    db.execute(_JUDGED, (event.at_ms, *columns, event.seq, rank, job))
+    early = "FROM early_facts WHERE agent = ? AND seq = ?"
+    if row := db.execute(f"SELECT event {early}", (event.agent_id, event.seq)).fetchone():
+        db.execute(f"DELETE {early}", (event.agent_id, event.seq))
+        _on_private_facts(db, get_decoder(PrivateFacts).decode(row[0]))
     if get_outcome(event) is not None:
         db.execute(_ENDED, (event.at_ms, "policy", event.reason, job))
     if event.request_id or event.decision == "DENY":
@@ -270,6 +317,7 @@ PROJECTION: Final = Projection(
     _TABLES,
     {
         Decision: _on_decision,
+        PrivateFacts: _on_private_facts,
         Held: _on_held,
         Compared: _apply,
         LookupAwaited: _apply,
@@ -285,5 +333,5 @@ PROJECTION: Final = Projection(
         CorrectionAccepted: _on_correction,
         Resolved: _on_resolved,
     },
-    version=7,
+    version=8,
 )

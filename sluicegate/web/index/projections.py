@@ -2,10 +2,10 @@
 
 from typing import Final
 
-from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS, AUTONOMY, DECISIONS, PERMITS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, AUDITS, AUTONOMY, DECISIONS, FACTS, PERMITS
 from sluicegate.web.index import agents, board, jobs, permits, rules, titles
 
-TOPICS: Final = (DECISIONS, APPROVAL_EVENTS, AUTONOMY, AUDITS, PERMITS)
+TOPICS: Final = (DECISIONS, FACTS, APPROVAL_EVENTS, AUTONOMY, AUDITS, PERMITS)
 """Only the gate and the desk can write these, so their events need no signature check."""
 TOPICS_WITHOUT_JOBS: Final = (APPROVAL_EVENTS, AUTONOMY, PERMITS)
 """The topics to read if `web_indexes_jobs` is off. The others have records for every job."""

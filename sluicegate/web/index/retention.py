@@ -57,5 +57,6 @@ def delete_expired(index: Index, before_ms: int) -> bool:
             db.executemany(f"DELETE FROM {table} WHERE request_id = ?", requests)
         for table in ("agent_troubles", "audit_hours", "audit_samples"):
             db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))
+        db.execute("DELETE FROM early_facts WHERE at_ms < ?", (before_ms,))  # Kafka has deleted their decisions
         db.execute(_OLD_PERMIT_EVENTS, (before_ms - PERMIT_SEC_MAX * 1000,))
     return BATCH in (len(jobs), len(requests))

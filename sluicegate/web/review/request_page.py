@@ -77,8 +77,9 @@ def get_request(ctx: RequestContext, request_id: str) -> Request:
 
 
 def count_chars(request: Request) -> int:
-    """Count the characters of the request's payload, context and output."""
-    return sum(len(text or "") for text in (request.payload, request.context, request.output))
+    """Count the characters of the request's payload, context, output and looked-up texts."""
+    texts = (request.payload, request.context, request.output)
+    return sum(len(text or "") for text in texts) + request.lookup_texts.count_chars()
 
 
 def is_too_long(request: Request) -> bool:

@@ -65,6 +65,11 @@ def list_policy_rules(request: Request) -> list[str]:
     return [rule for rule in request.rules if not describe_built_in_rule(rule, request.agent_id)]
 
 
+def list_built_in_reasons(request: Request) -> list[str]:
+    """Describe the rules of a request that are in no policy file. Each sentence is returned once."""
+    return [*filter(None, dict.fromkeys(describe_built_in_rule(rule, request.agent_id) for rule in request.rules))]
+
+
 def describe_built_in_rule(rule: str, agent_id: str) -> str:
     """Describe a rule (`LAYER/ID`) that the gate added and that is in no policy file; empty for any other rule."""
     layer = rule.partition("/")[0]

@@ -22,7 +22,9 @@ import msgspec
 
 from sluicegate.clients.desk.request import Request, VerdictAnswer, is_model_sign_off
 from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.policies.rules.facts import SUMMABLE_FACTS
 from sluicegate.streams.views.requests import HistoryEntry
+from sluicegate.text.fact_sources import BASELINES, describe_source
 from sluicegate.web.site.language import N_, _, format_number, ngettext
 
 
@@ -134,10 +136,27 @@ def describe_effect(kind: str) -> str:
     return _(_EFFECT_TEXTS[kind]) if kind in _EFFECT_TEXTS else kind
 
 
+def format_fact_value(value: float | bool | None) -> str:
+    """Format a fact's value in the reader's language."""
+    if value is None:
+        return _("unknown")
+    if isinstance(value, bool):
+        return _("true") if value else _("false")
+    return format_number(value, 6)
+
+
+def describe_origin(source: str) -> str:
+    """Say in the reader's language whose word a fact with this source is."""
+    words = _(describe_source(source))
+    return f"{words}, {source}" if source in BASELINES else words
+
+
 def format_key_facts(request: Request) -> list[str]:
-    """Format the main facts from the payload, the amount and the number of affected people first."""
+    """Format the amount and the number of affected people, wherever they come from, and other facts of the payload."""
     facts = {
-        name: value for name, (value, source) in request.facts.items() if source == "payload" and value is not None
+        name: value
+        for name, (value, source) in request.facts.items()
+        if (source == "payload" or name in SUMMABLE_FACTS) and value is not None
     }
     texts = []
     if "amount_usd" in facts:
@@ -145,7 +164,7 @@ def format_key_facts(request: Request) -> list[str]:
     if "affected_users" in facts:
         people = round(facts.pop("affected_users"))
         texts.append(ngettext("{count} person", "{count} people", people))
-    texts += [f"{name.replace('_', ' ')} {format_number(value, 6)}" for name, value in facts.items()]
+    texts += [f"{name.replace('_', ' ')} {format_fact_value(value)}" for name, value in facts.items()]
     return texts[:FIGURES_MAX]
 
 

@@ -14,7 +14,13 @@ import json
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
-from sluicegate.clients.desk.request import PROBES_NOTICE, Request, describe_identical_call
+from sluicegate.clients.desk.request import (
+    PROBES_NOTICE,
+    Request,
+    describe_findings,
+    describe_identical_call,
+    describe_lookup,
+)
 from sluicegate.text.safe_text import escape_line
 
 Block = dict[str, Any]
@@ -61,11 +67,13 @@ def build_notice(*paragraphs: str) -> Block:
 def list_content(request: Request, earlier_calls: Sequence[str]) -> list[Block] | None:
     """Return all that a reviewer needs to know; None if it cannot be decrypted or is too long for a dialog."""
     details = {"Agent": request.agent_id, "Topic": request.topic, "Risk": request.tier, "For": request.on_behalf_of}
+    checks = (*describe_lookup(request), *describe_findings(request))
     blocks = [
         *map(_to_section, (request.reason, *request.more_reasons)),
         *(_to_section(describe_identical_call(call)) for call in request.identical_calls),
         {"type": "section", "fields": [_to_text(escape_line(f"{k}: {v}", 500)) for k, v in details.items() if v]},
         *_iter_quotation("What the gate found in this call", "\n".join(effect.text for effect in request.effects)),
+        *(block for label, text in checks for block in _iter_quotation(label[0].upper() + label[1:], text)),
         *_iter_quotation("The whole payload", request.payload),
         *_iter_quotation("Limits", escape_line(json.dumps(request.constraints), 10_000) if request.constraints else ""),
         *_iter_quotation("What the agent says (not verified)", request.context),
