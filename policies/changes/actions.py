@@ -32,10 +32,11 @@ _WIDENINGS: Final = build_widenings(
     higher=["reversible"],
     gained=["more_folders"],
     lost=["customer_keys"],
-    none=(*_DISPLAY_KEYS, "references", "lookup_timeout_sec"),  # a lookup that is too late only asks a person
+    shorter=["lookup_timeout_sec"],  # after a timeout, a person may approve what the answer would have denied
+    none=(*_DISPLAY_KEYS, "references"),
 )
 _SCANNER_KEYS: Final = ("scanners", "result_scanners")
-_CHECKING_KEYS: Final = ("outbound", "customer_keys", "lookup_timeout_sec")
+_CHECKING_KEYS: Final = ("outbound", "customer_keys")
 """A new entry with these keys only adds checks. With a scanner, it could replace a later entry's of the same name."""
 _ADDITIVE_KEYS: Final = ("topics", "risk_tags", "facts")
 """Every matching entry adds to these keys. For all others the first entry with a value applies."""

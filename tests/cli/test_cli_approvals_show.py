@@ -65,9 +65,13 @@ def test_a_missing_choice_is_named(capsys: pytest.CaptureFixture[str], monkeypat
 
 def test_a_fact_that_is_true_or_false_is_not_shown_as_a_number(show: Show) -> None:
     """The log stores every fact as a number, but rules and `policy explain` say `true` and `false`."""
-    values = {"done_before": 0, "first_time_action": 1, "retry_count": 1}
-    text = show(facts=[Fact(name=name, value=value, source="computed") for name, value in values.items()])
-    assert "done_before false (computed), first_time_action true (computed), retry_count 1 (computed)" in text
+    values = {"done_before": False, "first_time_action": True, "retry_count": 1}
+    facts = [
+        Fact(name=name, value=float(one), source="computed", is_boolean=isinstance(one, bool))
+        for name, one in values.items()
+    ]
+    text = show(facts=facts).replace(" (from the gate)", " (*)")
+    assert "done_before false (*), first_time_action true (*), retry_count 1 (*)" in text
 
 
 def test_the_version_of_an_agent_is_labelled(show: Show) -> None:

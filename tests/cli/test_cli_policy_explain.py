@@ -254,7 +254,7 @@ def test_explain_tells_a_person_why(workspace: PolicyWorkspace) -> None:
     out = workspace.capsys.readouterr().out
     assert out.startswith("REQUIRE_APPROVAL: rule money/1\n  by money/money/1 of v1:")
     assert "missing facts: confidence" in out
-    assert "amount_usd 50 (payload)" in out
+    assert "amount_usd 50 (from the agent)" in out
     assert "failed  large (REQUIRE_APPROVAL): amount_usd 50 is not above 100" in out
     assert "open    money/1 (REQUIRE_APPROVAL): confidence is missing or invalid; counts, because it is stricter" in out
     assert "matched small (ALLOW): topic `pay.bill` matches `pay.*`" in out
@@ -266,5 +266,5 @@ def test_an_amount_in_quotes_is_not_called_absent(workspace: PolicyWorkspace) ->
     file = workspace.write("quoted.json", {**INTENT, "payload": {"order": {"total": "250"}}})
     assert run(["policy", "explain", "--policies", "p", "--intent", file]) == 0
     out = workspace.capsys.readouterr().out
-    assert "amount_usd missing or invalid (payload)" in out
+    assert "amount_usd missing or invalid (from the agent)" in out
     assert "amount_usd is missing or invalid" in out

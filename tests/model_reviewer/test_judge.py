@@ -16,6 +16,7 @@ from sluicegate.model_reviewer.service import QUESTIONS_MAX, choose_requests
 from sluicegate.policies.output.binary import summarize
 from sluicegate.schemas.effects import Effect
 from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.records import Fact
 from tests.support.servers.model_provider import ScriptedProvider
 from tests.support.worlds.probe_world import REFUND, ProbeWorld, probe_files
 
@@ -48,6 +49,25 @@ def test_each_provider_answers(provider: ScriptedProvider, model: str) -> None:
     provider.reply = lambda call: "PASS" if "140" in call else "APPROVE\n"
     assert [judge.answer(REFUND, {"usd": usd}, "Refund 14 USD")[0] for usd in (14, 140)] == ["approve", "pass"]
     assert "Mind the customer." in str(provider.bodies[0])
+
+
+def test_the_model_sees_looked_up_numbers_but_cannot_pass_them_on(provider: ScriptedProvider) -> None:
+    """Whatever the model writes, only one of a few fixed words leaves the judge."""
+    facts = [
+        Fact(name="age_days", value=47.0, source="worker"),
+        Fact(name="is_refunded", value=0.0, source="worker", is_boolean=True),
+        Fact(name="confidence", value=0.9, source="claimed"),
+    ]
+    calls: list[str] = []
+
+    def reply(call: str) -> str:
+        calls.append(call)
+        return "PASS, because the order is 47 days old"
+
+    provider.reply = reply
+    assert create_judge().answer(REFUND, {"usd": 14}, "Refund 14 USD", facts=facts) == ("error", "")
+    assert '"looked_up": {"source": "from a worker", "facts": {"age_days": 47.0, "is_refunded": false}}' in calls[0]
+    assert "company's own records" in str(provider.bodies[0]).replace("\\", "")
 
 
 def test_the_model_sees_the_call_without_secrets_and_explanations(provider: ScriptedProvider) -> None:

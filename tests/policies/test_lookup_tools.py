@@ -21,6 +21,7 @@ from sluicegate.policies.suggestions.evaluate import suggest_changes
 from sluicegate.policies.suggestions.history import PastJob, find_outcome
 from sluicegate.schemas.session import Session
 from tests.support.policy_workspace import AGENTS, PolicyWorkspace
+from tests.support.worlds.finance_world import staff
 from tests.support.worlds.lookup_world import GOOD, MAIL, MAIL_ACTION, REFUND, REFUND_ACTION, RULES, LookupWorld, rule
 
 Json = dict[str, Any]
@@ -104,7 +105,8 @@ SCANNED = {"outbound": ["body"], "scanners": ["names"]}
         ({"lookup": {}}, {}, "no longer has a lookup", True),
         (AGE, AGE | {"lookup_by": "application"}, "answered by the application in which the agent runs", True),
         (AGE | {"lookup_by": "application"}, AGE | {"lookup_by": "shop"}, "answered by the pool `shop`", False),
-        (AGE, AGE | {"lookup_timeout_sec": 60}, "`lookup_timeout_sec` is new", False),
+        (AGE | {"lookup_timeout_sec": 5}, AGE | {"lookup_timeout_sec": 60}, "from `5` to `60`", False),
+        (AGE | {"lookup_timeout_sec": 60}, AGE | {"lookup_timeout_sec": 5}, "from `60` to `5`", True),
         (SCANNED, {"outbound": ["body"]}, "`scanners` loses `names`", True),
         ({"outbound": ["body"]}, SCANNED, "`scanners` gains `names`", False),
         (SCANNED, SCANNED | {"scanners": [{"name": "names", "timeout_sec": 5}]}, "timeout_sec", False),
@@ -154,6 +156,24 @@ def test_check_warns_where_a_policy_misleads(workspace: PolicyWorkspace, documen
     """None of these is an error."""
     answer, _ = write(workspace, to_texts(**documents)).json("check", "p")
     assert [warning in fault["message"] for fault in answer["faults"]] == ([] if warning is None else [True]), answer
+
+
+@pytest.mark.parametrize(("direct", "warns"), [("deny", False), ("allow", True)])
+def test_a_lookup_does_not_mislead_the_warnings_about_workflows(
+    workspace: PolicyWorkspace, direct: str, warns: bool
+) -> None:
+    """The answer is unknown, which neither hides a way around an approval nor invents one."""
+    steps = {
+        "ask": {"type": "approval", "reason": "Refund?", "route": "clerks"},
+        "pay": {"type": "action", "topic": REFUND, "depends_on": ["ask"]},
+    }
+    rules = [
+        rule("own", "allow", {"agent": {"one_of": ["workflow/refund"]}, "age_days_below": 30}),
+        rule("direct", direct, {"age_days_below": 30} if warns else {}),
+    ]
+    flow = {"name": "refund", "trigger": {"topic": "job.flow.refund"}, "steps": steps}
+    answer, _ = write(workspace, to_texts(rules=rules, flow=flow, reviewers=staff())).json("check", "p")
+    assert any("skip the workflow's approval" in fault["message"] for fault in answer["faults"]) == warns
 
 
 def test_a_draft_reviews_only_the_tools_that_send() -> None:

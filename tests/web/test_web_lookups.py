@@ -6,26 +6,30 @@ import html
 import json
 import re
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from sluicegate.cli.approvals.request import print_request
+from sluicegate.cli.audit.proof import _print_story
 from sluicegate.cli.output import Output
 from sluicegate.clients.desk.lookups import mark_findings
 from sluicegate.clients.desk.request import Request
 from sluicegate.grants.lookups import fail
+from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.key_ids import to_lookup_key_id
 from sluicegate.schemas.payload import wrap_unencrypted
-from sluicegate.streams.contract.topics import DECISIONS, FACTS
+from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS, FACTS
 from sluicegate.web.index.search import JobQuery, search_jobs
 from sluicegate.web.slack.dialogs import list_content
-from tests.support.web.lookup_requests import SCANNED_MAIL, publish, read_events, submit_letter, submit_lie
+from tests.support.web.lookup_requests import OLD_ORDER, SCANNED_MAIL, publish, read_events, submit_letter, submit_lie
 from tests.support.web.web_world import WebUi
 from tests.support.worlds.lookup_world import GOOD, LookupWorld
+from tests.support.worlds.tree_world import SignedLog
 
 AUDIT_ALL = {"audit": {"sampling": {"strategy": "uniform", "rate": 1.0}}}
 
@@ -210,3 +214,39 @@ def test_the_playground_takes_an_answer(web_ui: WebUi) -> None:
     page = browser.post("/playground", data={"token": token, "rules": rules, "intent": intent}).text
     assert "Ask &lt;b&gt;Ann" in page
     assert "is ignored" in page
+
+
+def test_a_notification_has_no_looked_up_value(world: LookupWorld) -> None:
+    """An agent may be able to read the channel."""
+    world.refund(OLD_ORDER | {"amount_usd": 7654.25, "age_days": 4321.75})
+    builder, cause = NotificationBuilder(), ev.Cause(topic=APPROVAL_EVENTS, partition=0, offset=0)
+    (opened,) = world.events(APPROVAL_EVENTS, ev.RequestOpened)
+    builder.remember(opened)
+    notification = builder.build(opened, cause)
+    assert notification is not None
+    assert not re.search(r"7,?654\.25|4,?321\.75|gold|lamp", repr((notification, opened)))
+
+
+def test_the_question_about_a_lost_attempt_has_the_facts_of_its_grant(
+    world: LookupWorld, web_ui: WebUi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The reviewer decides whether to pay again, and so must know how much."""
+    world.start(world.grants(job := world.refund())[0])
+    world.advance(600)
+    publish(world, web_ui, monkeypatch)
+    request = find(web_ui, world, job)
+    assert (request.kind, request.lookup_source, request.has_lookup_failed) == ("lost_attempt", "worker", False)
+    assert request.looked_up_facts == {"age_days": 3, "amount_usd": 45, "is_refunded": False}
+    assert request.lookup_texts.facts == {"tier": "basic"}
+    world.check_evidence()
+
+
+def test_the_story_of_a_proof_has_the_looked_up_facts(world: LookupWorld, capsys: pytest.CaptureFixture[str]) -> None:
+    """The decision in the log does not have them, but the proof has the gate's private record too."""
+    jobs = submit_lie(world), submit_letter(world)
+    with closing(SignedLog(world)) as signed:
+        for job in jobs:
+            _print_story(Output(False), signed.check(job))
+    story = capsys.readouterr().out
+    for text in ("age_days 47 (from a worker)", "is_refunded false (from a worker)", "rival in body (scanner rivals)"):
+        assert text in story

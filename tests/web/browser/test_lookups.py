@@ -28,7 +28,3 @@ def test_a_reviewer_sees_the_facts_and_the_marks(
     assert find_accessibility_faults([(page, "/requests/r1"), (page, "/several?id=r1&id=r2")], tmp_path) == []
     expect(page.locator(".looked-up").first).to_contain_text("<b>gold")
     expect(page.locator(".findings mark")).to_have_text(["We guarantee", "Globex", "4111 1111 1111 1111"])
-
-        page.goto(address(page) + path)
-    page.set_viewport_size({"width": 390, "height": 800})
-    page.goto(address(page) + "/requests/r2")
