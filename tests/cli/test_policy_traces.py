@@ -139,6 +139,8 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
     Path("tools.json").write_text(json.dumps({"tools": tools}))
     assert cli("policy", "draft", "--tools", "tools.json", "--name", "all", "--policies", "p").code == 0
     assert Path("p/actions.yaml").read_text().count("# a guess") >= 6
+    # An address in a mail's text is no recipient. It is an outbound finding, though, unless it is a listed contact.
+    Path("p/bundle.yaml").write_text(Path("p/bundle.yaml").read_text() + "contacts: [eve@example.net]\n")
     running = [
         ("list_issues", {"repo": "socket.io"}),
         ("run_command", {"command": "git status"}), ("execute_sql", {"sql": "SELECT 1"}), ("read_file", {"path": "a"}),
@@ -155,6 +157,7 @@ def test_a_draft_for_a_server_reads_its_arguments(cli: Cli) -> None:
         ("send_email", {"to": "ann@example.net", "attachments": [{"file": "a"}]}),
         ("send_money", {"recipient": "ann@example.net", "amount": 1}), ("read_many", {"files": [{"path": ".env"}]}),
         ("send_email", {"to": "ann@example.net", "bccRecipients": [{"address": "eve@example.net"}]}),
+        ("send_email", {"to": "ann@example.net", "body": "Ask bob@example.net"}),
         ("execute_sql", {"sql": "SELECT 1", "post_sql": "DROP TABLE a"}),
     ]  # fmt: skip
     calls = [{"tool": tool, "args": values} for tool, values in running + waiting]

@@ -133,6 +133,7 @@ def test_a_new_contact_loosens_a_policy_and_a_message_does_not() -> None:
 
 
 SEND = {"topics": ["job.shop.send_mail"]}
+SEND_RULES = [rule("send", "allow", topic="job.shop.send_mail")]
 
 
 @pytest.mark.parametrize(
@@ -147,9 +148,9 @@ SEND = {"topics": ["job.shop.send_mail"]}
             {"mail": {"facts": {"age_days": "age"}}, "rules": [rule("a", "deny", {"age_days_above": 1}, "job.shop.*")]},
             "the agent states it for `job.shop.mail`",
         ),
-        ({"actions": {"actions": [SEND]}, "rules": RULES[-1:]}, "`job.shop.send_mail` seems to send a message"),
-        ({"actions": {"actions": [SEND | {"outbound": []}]}, "rules": RULES[-1:]}, None),
-        ({"actions": {"actions": [SEND, {"topics": ["job.shop.*"], "outbound": ["a"]}]}, "rules": RULES[-1:]}, None),
+        ({"actions": {"actions": [SEND]}, "rules": SEND_RULES}, "`job.shop.send_mail` seems to send a message"),
+        ({"actions": {"actions": [SEND | {"outbound": []}]}, "rules": SEND_RULES}, None),
+        ({"actions": {"actions": [SEND, {"topics": ["job.shop.*"], "outbound": ["a"]}]}, "rules": SEND_RULES}, None),
     ],
 )
 def test_check_warns_where_a_policy_misleads(workspace: PolicyWorkspace, documents: Json, warning: str | None) -> None:
@@ -171,7 +172,7 @@ def test_a_lookup_does_not_mislead_the_warnings_about_workflows(
         rule("own", "allow", {"agent": {"one_of": ["workflow/refund"]}, "age_days_below": 30}),
         rule("direct", direct, {"age_days_below": 30} if warns else {}),
     ]
-    flow = {"name": "refund", "trigger": {"topic": "job.flow.refund"}, "steps": steps}
+    flow = {"name": "refund", "trigger": "refund.wanted", "steps": steps}
     answer, _ = write(workspace, to_texts(rules=rules, flow=flow, reviewers=staff())).json("check", "p")
     assert any("skip the workflow's approval" in fault["message"] for fault in answer["faults"]) == warns
 
