@@ -232,8 +232,7 @@ def test_the_question_about_a_lost_attempt_has_the_facts_of_its_grant(
 ) -> None:
     """The reviewer decides whether to pay again, and so must know how much."""
     world.start(world.grants(job := world.refund())[0])
-    for _ in range(2):  # the first timer only begins the lease
-        world.advance(60)
+    world.advance(31)  # the lease ends
     publish(world, web_ui, monkeypatch)
     request = find(web_ui, world, job)
     assert (request.kind, request.lookup_source, request.has_lookup_failed) == ("lost_attempt", "worker", False)

@@ -154,10 +154,6 @@ class Entry:
         state = self._state
         ended, opened = state.resolved, state.opened
         deadline_ms = state.expires_at_ms or request.expires_at_ms
-        # The request's own reason may join those of several rules.
-        reasons = dict.fromkeys(
-            rule.reason for rule in request.rules if f"; {rule.reason};" not in f"; {request.reason};"
-        )
         return Request(
             request_id=request.request_id,
             kind=request.kind,
@@ -170,7 +166,7 @@ class Entry:
             topic=request.topic,
             risk_tags=tuple(request.risk_tags),
             reason=request.reason,
-            more_reasons=tuple(escape_text(reason) for reason in reasons if reason),
+            more_reasons=_list_more_reasons(request),
             identical_calls=tuple(request.identical_calls),
             rules=tuple(f"{rule.layer}/{rule.id}" for rule in request.rules),
             facts={fact.name: (fact.typed_value, fact.source) for fact in request.facts if fact != RUN_BY_AGENT},
@@ -223,6 +219,12 @@ class Entry:
             was_probe=state.revealed is not None,
             source_id=None if state.revealed is None else state.revealed.source_id,
         )
+
+
+def _list_more_reasons(request: ApprovalRequest) -> tuple[str, ...]:
+    """Return the reasons of a request's rules that its own reason, which may join several, does not have."""
+    reasons = dict.fromkeys(rule.reason for rule in request.rules if rule.reason)
+    return tuple(escape_text(reason) for reason in reasons if f"; {reason};" not in f"; {request.reason};")
 
 
 def _list_looks(state: RequestState) -> tuple[Look, ...]:

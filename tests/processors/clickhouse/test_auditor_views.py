@@ -209,7 +209,7 @@ def test_the_views_escape_formulas_and_the_tables_keep_the_exact_text(audit_stor
 def test_every_text_column_of_the_views_is_escaped_or_ours(audit_store: AuditStore) -> None:
     """A new column must be added to `FREE_TEXTS`, unless only our code or the names in a policy fill it."""
     ours = """allowed_by found_by stands_in_for finding change probability observed_decision hash output_review decision
-    asks basis
+    asks basis amount_from looked_up looked_up_from
     request_outcome run_by agent_owner log_topic type verdict severity queues codes approvers rules signed_off_by
     roles queue flaw source_id"""
     sql = "SELECT name FROM system.columns WHERE database = currentDatabase() AND type LIKE '%String%'"
