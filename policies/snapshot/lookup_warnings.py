@@ -19,7 +19,8 @@ from sluicegate.files.reading import read_source
 from sluicegate.files.source import as_mapping
 from sluicegate.policies.calls.coding_tools import SERVER
 from sluicegate.policies.calls.messages import find_message_fields, seems_to_send_messages
-from sluicegate.policies.documents.models import ActionEntry, Match, Rule, get_file_stem
+from sluicegate.policies.documents.models import ActionEntry, Rule, get_file_stem
+from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.rules.facts import SUMMABLE_FACTS, split_key
 from sluicegate.policies.snapshot.load import Bundle

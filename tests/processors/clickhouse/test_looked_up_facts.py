@@ -33,14 +33,12 @@ def test_the_view_of_jobs_has_the_looked_up_facts(
         project(audit_store, [record for record in records if (record.topic == FACTS) == is_facts])
 
     columns = "job_id, topic, toFloat64(amount_usd), amount_from, looked_up['age_days'], looked_up_from"
-    assert sorted(rows(audit_store, f"SELECT {columns} FROM jobs")) == sorted(
-        [
-            [twice, REFUND, 300.5, "worker", 3, "worker"],
-            [failed, REFUND, None, "worker", None, "worker"],
-            [waiting, REFUND, None, "", None, ""],
-            [stated, MAIL, 2, "agent", None, ""],
-        ]
-    )
+    assert rows(audit_store, f"SELECT {columns} FROM jobs ORDER BY submitted_at") == [
+        [twice, REFUND, 300.5, "worker", 3, "worker"],
+        [failed, REFUND, None, "worker", None, "worker"],
+        [waiting, REFUND, None, "", None, ""],
+        [stated, MAIL, 2, "agent", None, ""],
+    ]
     reference = reference_views.JOBS.format(db=audit_store.raw_database)
     assert rows(audit_store, "SELECT * FROM jobs ORDER BY ALL") == rows(
         audit_store, f"SELECT * FROM ({reference}) ORDER BY ALL"
