@@ -34,12 +34,13 @@ actions:
     retry: ask
     reversible: false
 
+  - topics: ["job.mail.send"]
+    outbound: [subject, text]   # reviewed before the letter is sent
+    lookup: { vip: boolean }    # the worker reads this from the customer records; the agent is not asked
+
   - topics: ["job.mail.*"]
     risk_tags: [outbound]
     audience: customer  # so the output is reviewed for customers
-    facts:
-      vip: customer.vip
-      legal_threat: customer.legal_threat
     retry: ask          # a second letter is worse than a late one
 
   - topics: ["job.ledger.transfer"]
@@ -65,7 +66,7 @@ actions:
 
   - topics: ["job.support.assess"]
     risk_tags: [read]
-    audience: agent     # its output goes to the workflow that asked, not to a customer
+    audience: agent     # its output is for a model, not for a customer
     retry: safe
 
   - topics: ["job.kb.*"]

@@ -26,13 +26,14 @@ actions:
   - topics: ["job.mail.send", "job.report.publish"]
     risk_tags: [outbound, write]
     audience: customer
+    outbound: [subject, text]    # reviewed before it is sent, in a workflow as for an agent
     retry: ask          # nobody wants the same letter twice
     reversible: false
 
   # Looking up, testing and drafting change nothing.
   - topics: ["job.*.look-up", "job.*.test", "job.*.draft", "job.*.check"]
     risk_tags: [read]
-    audience: agent     # the next step works on with it, so it keeps addresses and accounts
+    audience: agent     # a model works on with it, so it keeps addresses and accounts
     retry: safe
     reversible: true
 
