@@ -74,6 +74,7 @@ READ_LATER = [
     ("policies/people/accounts.py", "OidcEntry", "groups"),
     ("policies/people/requests.py", "RouteEntry", "agents match queue"),
     ("policies/people/requests.py", "ThresholdEntry", "approve deny groups"),
+    ("policies/rules/actions.py", "ScannerEntry", "name pool timeout_sec"),
     ("policies/rules/anomaly.py", "BaselineDocument", "baseline_format topics"),
     ("policies/rules/anomaly.py", "BaselineEntry", "n sketch"),
     ("policies/output/detectors.py", "DetectorEntry", "exclude_group_equal id keywords klass pattern validator"),
