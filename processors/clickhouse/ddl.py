@@ -34,7 +34,7 @@ from sluicegate.processors.clickhouse.tables import (
     render_column,
 )
 from sluicegate.processors.clickhouse.views import AUDITOR_VIEWS, DETAIL_VIEWS
-from sluicegate.streams.contract.topics import COPY_TOPICS, TOPICS
+from sluicegate.streams.contract.topics import TOPICS, is_copy
 from sluicegate.text.spreadsheets import build_escape_sql
 
 _ABSENCE_VIEWS: Final = {
@@ -113,7 +113,9 @@ def _build_typed_table(database: str, table: Table, engine_prefix: str) -> str:
     lines = [f"    {render_column(*column)}" for column in POSITION_COLUMNS]
     lines.extend(f"    {render_column(column.name, column.type, column.doc)}" for column in table.columns)
     lines.extend(_build_indices(table.name, [column.name for column in table.columns]))
-    topic_names = ", ".join(spec.name for spec in TOPICS if table.event in spec.types and spec.name not in COPY_TOPICS)
+    topic_names = ", ".join(
+        spec.name for spec in TOPICS if table.event in spec.types and not is_copy(table.event, spec.name)
+    )
     body = ",\n".join(lines)
     return (
         f"CREATE TABLE IF NOT EXISTS `{database}`.`{table.name}` (\n{body}\n) ENGINE = {engine_prefix}MergeTree\n"

@@ -7,7 +7,7 @@ of its class:
     a Verdict on job.intents        only `events`, with type "misplaced"
     bytes that are not an event     only `events`, with type "undecodable"
 
-Events on the topics in `COPY_TOPICS` repeat events of other topics, so they get no second typed row.
+Most events on the topics in `COPY_TOPICS` repeat events of other topics, so they get no second typed row.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from sluicegate.processors.clickhouse.tables import (
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
+from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic, is_copy
 
 ROW_BYTES_OVERHEAD: Final = 500
 """Bytes added to the size of each record's value when a batch is measured."""
@@ -61,7 +61,7 @@ def to_rows(record: Record, codec: Codec) -> RecordRows:
     field_count = codec.count_fields(record.value)
     written_fields = body if field_count == len(body) else dict(islice(body.items(), field_count))
     row = _build_event_row(record, name, written_fields)
-    if record.topic in COPY_TOPICS:
+    if is_copy(name, record.topic):
         return RecordRows(row)
     table = get_tables()[name]
     position = (record.topic, record.partition, record.offset, record.timestamp_ms)

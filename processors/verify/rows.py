@@ -19,7 +19,7 @@ from sluicegate.processors.clickhouse.tables import EVENTS, PERMANENT_TOPICS, PO
 from sluicegate.processors.verify.report import VerifyReport
 from sluicegate.schemas.codec import Codec
 from sluicegate.streams.contract.engine import Position, Record
-from sluicegate.streams.contract.topics import COPY_TOPICS, is_allowed_on_topic
+from sluicegate.streams.contract.topics import is_allowed_on_topic, is_copy
 from sluicegate.streams.log.scratch import DiskDict, DiskLists, store_records
 from sluicegate.text.progress import Progress
 
@@ -87,7 +87,7 @@ class RowVerifier:
             event = codec.decode_or_none(record.value)
             if (
                 event is not None
-                and record.topic not in COPY_TOPICS
+                and not is_copy(type(event).__name__, record.topic)
                 and is_allowed_on_topic(type(event).__name__, record.topic)
             ):
                 self._unmatched[get_tables()[type(event).__name__].name, position] = None

@@ -315,7 +315,8 @@ DERIVED_TOPICS: Final[tuple[TopicSpec, ...]] = (
 They hold no events. So they are not in the Merkle tree, in ClickHouse or in the archive, and `verify` ignores them.
 """
 COPY_TOPICS: Final = frozenset({WORKFLOW_REPLIES, LOGINS})
-"""Topics that repeat events of other journals; in ClickHouse they are only in the table `events`."""
+"""Topics that repeat events of other journals. In ClickHouse, such a copy is only in the table `events`."""
+_JOURNALED_TYPES: Final = frozenset(kind for spec in TOPICS if spec.name not in COPY_TOPICS for kind in spec.types)
 TOPICS_BY_NAME: Final[dict[str, TopicSpec]] = {spec.name: spec for spec in TOPICS}
 
 
@@ -391,6 +392,11 @@ def is_allowed_on_topic(kind: str, topic: str) -> bool:
         return kind in get_topic_spec(topic).types
     except KeyError:
         return False
+
+
+def is_copy(kind: str, topic: str) -> bool:
+    """Return whether an event of this class on this logical topic repeats an event of another topic."""
+    return topic in COPY_TOPICS and kind in _JOURNALED_TYPES
 
 
 def list_topic_names(pools: tuple[str, ...] = (DEFAULT_POOL,)) -> list[str]:

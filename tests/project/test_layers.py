@@ -25,6 +25,7 @@ SERVICES: Final = frozenset({"confluent_kafka"}) | ENGINES | STORES
 LOADERS: Final = (
     "policies/snapshot/load.py",
     "policies/output/detectors.py",
+    "policies/output/label_table.py",
     "policies/calls/knowledge.py",
     "policies/probes/flaw_words.py",
 )
