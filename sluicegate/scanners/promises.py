@@ -47,7 +47,9 @@ _AMOUNT: Final = re.compile(
     rf"(?:\$|\bUSD) ?({_NUMBER})(?![\w]|[,.]\d)(?: ?{_CURRENCY})?|(?<![\w,.])({_NUMBER}) ?{_CURRENCY}(?! ?\d)",
     re.IGNORECASE,
 )
-_OTHER_MONEY: Final = re.compile(r"[$€£¥]|(?<![a-z])(?:USD|EUR|GBP|dollars?|euros?|pounds?|bucks)\b", re.IGNORECASE)
+_OTHER_MONEY: Final = re.compile(
+    r"[$€£¥]|(?<![a-z])(?:USD|EUR|GBP|dollars?|euros?|pounds?|bucks|hundred|thousand|[mb]illion)\b", re.IGNORECASE
+)
 
 
 class PromiseScanner:

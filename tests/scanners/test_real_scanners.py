@@ -67,12 +67,12 @@ def running_worker(tenant: Tenant, scanner: Handler, **environment: str) -> Iter
 
 
 def read_marked(tenant: Tenant, agent: Agent, body: str) -> list[tuple[str, str]]:
-    """Submit a letter that must be held, and return the class and the words of each finding that the reviewer sees."""
+    """Submit a letter that must be held, and return the label and the words of each finding that the reviewer sees."""
     job_id = f"letter-{secrets.token_hex(4)}"
     agent.submit(MAIL, {"body": body}, job_id=job_id, correlation_id="chat")
     with Reviewer(tenant.settings(), "ken") as ken:
         (request,) = until(lambda: [one for one in ken.requests() if one.job_id == job_id], wait_sec=WAIT_SEC)
-    return [(finding.kind, body[finding.start : finding.end]) for finding in request.findings]
+    return [(label, piece.text) for text in request.outbound for piece in text.pieces for label in piece.labels]
 
 
 @pytest.mark.kafka
@@ -81,7 +81,7 @@ def test_presidio_reads_letters_and_results_in_a_sandbox(tenant: Tenant) -> None
     """The recipient's own name is sent, another name holds the letter, and a name in a result is redacted."""
     with presidio_on_path(), running_worker(tenant, PresidioScanner()) as agent:
         assert agent.submit(MAIL, {"body": "Dear Ann, your parcel has left."}).result(WAIT_SEC).succeeded
-        assert read_marked(tenant, agent, "Dear Ann, we gave it to Bob Miller.") == [(NAME, "Bob Miller")]
+        assert read_marked(tenant, agent, "Dear Ann, we gave it to Bob Miller.") == [("name (check)", "Bob Miller")]
         outcome = agent.submit(READ, {"notes": ["It was signed by Bob Miller."]}).result(WAIT_SEC)
         assert outcome.value == {"notes": ["It was signed by [REDACTED]."]}
     tenant.run("verify")
@@ -95,13 +95,14 @@ def test_a_real_model_checks_promises_in_a_sandbox(tenant: Tenant) -> None:
     scanner = build_promise_scanner(PROMISE_MODEL)
     with running_promise_model() as url, running_worker(tenant, scanner, OPENAI_BASE_URL=url) as agent:
         assert agent.submit(REFUND, {"amount": 45}, correlation_id="chat").result(WAIT_SEC).succeeded
-        assert read_marked(tenant, agent, f"{true} {false}") == [("false_promise", false)]
+        assert read_marked(tenant, agent, f"{true} {false}") == [("false_promise (check)", false)]
         assert agent.submit(MAIL, {"body": true}, correlation_id="chat").result(WAIT_SEC).succeeded
     tenant.run("verify")
 
 
 @pytest.mark.parametrize(
-    "body", ["Dear Ann,\n\nit has left.", "Ms Lee, it has left.", "This is Ann Lee's order.", "- **To:** Ann Lee\n- **On:**"]
+    "body",
+    ["Dear Ann,\n\nit has left.", "Ms Lee, it has left.", "This is Ann Lee's order.", "- **To:** Ann Lee\n- **On:**"],
 )
 def test_the_name_of_the_recipient_does_not_hold_a_letter(body: str) -> None:
     """Presidio finds each of these names, so the same letter to somebody else is held."""
