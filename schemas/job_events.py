@@ -138,6 +138,7 @@ class Intent(Event, kw_only=True):
         Sealed | None, "JSON with the user's request, the workspace and the working folder, encrypted; a claim"
     ] = None
     user_can_confirm: Annotated[bool, "whether the agent's adapter can ask its user to confirm the job"] = False
+    can_look_up: Annotated[bool, "whether the agent's application answers lookups, through the agent API"] = False
     runner_id: Annotated[
         str | None, "if the agent runs the job itself: the call that takes the permission, if it is granted at once"
     ] = None
@@ -453,6 +454,9 @@ class Grant(Event, kw_only=True):
         list[Fact], "the looked-up facts on which the job was granted; a text has no value here, but in `looked_up`"
     ] = []
     looked_up: LookedUpTexts | None = None
+    met_constraints: Annotated[
+        list[str], "if the agent runs the job itself: the constraints that the looked-up facts already satisfy"
+    ] = []
     earlier_agent_ids: EarlierAgentIds = []
     starter_id: Annotated[str | None, "for a workflow's job: the agent that has started the run"] = None
     earlier_grant_id: Annotated[str | None, "the last grant that ran on this MCP server in this conversation"] = None
@@ -574,7 +578,11 @@ class AttemptStarted(AttemptRunning, kw_only=True):
 
 
 class AttemptRenewed(AttemptRunning, kw_only=True):
-    """A running attempt showed that it is alive, so its lease begins again."""
+    """A running attempt showed that it is alive, so its lease begins again, or it has sent an output for scanners."""
+
+    awaits_scanners: Annotated[bool, "whether its output has arrived and waits for scanners; the lease has ended"] = (
+        False
+    )
 
 
 class AttemptReopened(AttemptRunning, kw_only=True):

@@ -69,6 +69,8 @@ class EarlierJob(msgspec.Struct, kw_only=True):
 class LookupAwaited(ReadingEvent, kw_only=True):
     """The job waits for the answers of a lookup or of scanners."""
 
+    job_hash: Annotated[str, "hash of the job as it was submitted, even if a reviewer has edited it"] = ""
+    correlation_id: CorrelationId | None = None
     lookup_ids: Annotated[list[str], "the questions that have no answer yet"] = []
     unwritable_pools: Annotated[list[str], "pools that are not asked, because Kafka would refuse the question"] = []
 
@@ -93,7 +95,7 @@ class Lookup(Event, kw_only=True):
     correlation_id: CorrelationId | None = None
     earlier_agent_ids: EarlierAgentIds = []
     control_offset: ControlOffset
-    timeout_ms: Annotated[int, "how long after this record's append time an answer is still useful, in ms"]
+    timeout_ms: Annotated[int, "how long after this record's append time an answer is useful, in ms; 0 for never"]
     constraints: Annotated[str, "`network_allowlist` and `max_runtime_sec` for the function, as canonical JSON"] = "{}"
     facts: Annotated[list[WantedFact], "the facts that the lookup must return"] = []
     scanner: Annotated[str, "name of the scanner that is asked; empty for the lookup of the job's topic"] = ""

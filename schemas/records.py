@@ -31,7 +31,7 @@ JobOutcome = Annotated[
 ]
 JobState = Annotated[
     Literal[
-        "paused", "waiting", "queued", "ready", "running", "output_held",
+        "checking", "paused", "waiting", "queued", "ready", "running", "output_held",
         "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
     ],
     "the status of the job, or how it ended",

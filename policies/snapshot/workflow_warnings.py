@@ -1,4 +1,4 @@
-"""Warn about a workflow's approvals that an agent can skip, or that too few people can give. Pure.
+"""Warn about a workflow's approvals that an agent can skip or too few people can give, and about its lookups. Pure.
 
 For example, a workflow asks a person before `job.transfer.send`, but a rule allows that job topic for every agent. An
 agent can then submit the transfer itself. These checks need the compiled policy, so `policy check` runs them last.
@@ -48,11 +48,20 @@ def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fau
     faults: list[Fault] = []
     for name in policy.workflows.names:
         definition = load_definition(policy.workflows.to_json(name), name)
-        for step, message, fix in (*_iter_skippable(policy, definition), *_iter_unstaffed(policy, desk, definition)):
+        warnings = *_iter_skippable(policy, definition), *_iter_unstaffed(policy, desk, definition)
+        for step, message, fix in (*warnings, *_iter_unanswered(policy, definition)):
             source = read_source(files[step.workflow], texts[files[step.workflow]])
             source.add_fault(("steps", step.name.rpartition(".")[2]), message, fix, at_key=True, severity="warning")
             faults += [fault for fault in source.faults if fault not in faults]
     return faults
+
+
+def _iter_unanswered(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:
+    for step in definition.steps.values():
+        lookup = policy.get_action(step.topic).lookup if step.type == "action" else None
+        if lookup is not None and lookup.pool == AGENT_POOL:
+            message = f"the lookup of `{step.topic}` always fails here, because a workflow has no application"
+            yield step, message, "remove `lookup_by: application` from the action, so that a worker answers"
 
 
 def _iter_skippable(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:

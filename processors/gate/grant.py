@@ -29,6 +29,7 @@ from sluicegate.processors.gate.state import (
 )
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.events import (
+    BY_APPLICATION,
     Basis,
     Grant,
     Granted,
@@ -42,6 +43,7 @@ from sluicegate.schemas.tool_definitions import definition_hash
 from sluicegate.streams.contract.engine import OutputRecord, measure_output
 from sluicegate.streams.contract.topics import GRANTS_PREFIX, WORKFLOW_REPLIES, to_kafka_name
 
+_AMOUNT_LIMIT: Final = "max_amount_usd"
 _FRAMING_BYTES_MAX: Final = 816
 """What a grant's own headers, its signature, its voucher and Kafka's batch add to its size."""
 
@@ -108,8 +110,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         starter_id=None if starter is None else starter.agent_id,
         earlier_grant_id=find_earlier_grant(ctx, intent),
         amount_usd=_get_converted_amount(action, job),
-        facts=[] if job.lookups is None or by_agent else job.lookups.facts,
-        looked_up=job.looked_up_texts,
+        **_select_looked_up(job, by_agent=by_agent),
     )
     route = _choose_route(ctx, grant_event)
     if not starts_run and not ctx.control.can_write(route[0], estimate_record_bytes(ctx, route[1], grant_event)):
@@ -134,6 +135,24 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     )
     job.attempt.grant_route = route if starts_run or (intent.terms_hash and not by_agent) else None
     ctx.send(*route, _to_run_grant(grant_event, job) if starts_run else grant_event, grant_id)
+
+
+def _select_looked_up(job: JobEntry, *, by_agent: bool) -> dict[str, Any]:
+    """Return the fields of a grant that come from its lookup. An agent gets only what its application has supplied."""
+    facts = [] if job.lookups is None else job.lookups.facts
+    if not by_agent:
+        return {"facts": facts, "looked_up": job.looked_up_texts}
+    own = [fact for fact in facts if fact.source == BY_APPLICATION]
+    # A worker compares the amount with its limit itself. An agent must not learn the amount, so the gate does that.
+    is_met = False
+    if (amount_usd := next((fact.value for fact in facts if fact.name == AMOUNT), None)) is not None:
+        limit_usd = msgspec.json.decode(job.judged.constraints).get(_AMOUNT_LIMIT)
+        is_met = limit_usd.__class__ in (int, float) and amount_usd <= limit_usd
+    return {
+        "facts": own,
+        "looked_up": job.looked_up_texts if own else None,
+        "met_constraints": [_AMOUNT_LIMIT] if is_met else [],
+    }
 
 
 def _choose_route(ctx: GateContext, grant: Grant) -> tuple[str, str]:

@@ -94,7 +94,9 @@ def request_answers(ctx: GateContext, intent: Intent, job: JobEntry, reading: Re
         return False
     questions = [*_iter_questions(ctx, intent, job, lookups, judgement)]
     lookups.policy_digest, lookups.job_hash = _get_digest(ctx), intent.job_hash
-    lookups.awaited = {question.lookup_id: (question.scanner, question.pool) for question in questions}
+    # A question that nobody can answer must not keep the job waiting for as long as a scanner may take.
+    awaited = [question for question in questions if question.timeout_ms] or questions
+    lookups.awaited = {question.lookup_id: (question.scanner, question.pool) for question in awaited}
     lookups.timeout_ms = max(question.timeout_ms for question in questions)
     unwritable = {question.pool for question in questions if not _can_write(ctx, question)}
     _journal_wait(ctx, intent, job, reading).unwritable_pools = sorted(unwritable)
@@ -159,7 +161,9 @@ def _iter_questions(
 
     if (terms := action.lookup) is not None:
         timeout_sec = terms.timeout_sec
-        if terms.pool == AGENT_POOL and job.submission_seq <= ctx.state.seq:
+        if terms.pool == AGENT_POOL and not intent.can_look_up:
+            timeout_sec = 0  # no application is behind this job, so its lookup fails with the first timer
+        elif terms.pool == AGENT_POOL and job.submission_seq <= ctx.state.seq:
             # While the job waited, the application may have suspended its run. It answers when it comes back.
             timeout_sec = max(timeout_sec, ctx.control.settings.request_timeout_sec)
         limits = {name: value for name, value in judgement.constraints.items() if name in FUNCTION_CONSTRAINTS}
@@ -180,6 +184,8 @@ def _journal_wait(ctx: GateContext, intent: Intent, job: JobEntry, reading: Read
         **copy_user(intent),
         reading=reading,
         terms_hash=intent.terms_hash,
+        job_hash=job.job_hash,
+        correlation_id=intent.correlation_id,
         lookup_ids=[] if job.lookups is None else [*job.lookups.awaited],
     )
 

@@ -475,7 +475,8 @@ def get_submission_ids(event: Intent | Question | Answer | AttemptRunning, job: 
 
 def get_job_state(job: JobEntry) -> JobState:
     """Return the state of a job, as far as the gate knows it."""
-    return job.outcome or _OPEN_STATES[job.phase]
+    awaits_input = job.pending is not None or (job.lookups is not None and bool(job.lookups.awaited))
+    return job.outcome or ("checking" if job.phase == "held" and awaits_input else _OPEN_STATES[job.phase])
 
 
 def is_same_submission(intent: Intent, job: JobEntry) -> bool:

@@ -18,10 +18,18 @@ from msgspec.structs import replace
 from sluicegate.policies.output.review import UNSCANNED
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.lookups import FIRST_WAIT_MS, may_answer_for
-from sluicegate.processors.outputs.state import Attempt, OutputsContext, entry_name, get_own_action, untrack_lease
+from sluicegate.processors.outputs.state import (
+    Attempt,
+    OutputsContext,
+    entry_name,
+    get_attempt_ids,
+    get_own_action,
+    list_earlier_ids,
+    untrack_lease,
+)
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.schemas.events import Lookup, LookupAnswer, Output, Relay, TextFinding, TimerFired
+from sluicegate.schemas.events import AttemptRenewed, Lookup, LookupAnswer, Output, Relay, TextFinding, TimerFired
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.lookup_answers import find_findings_fault
 from sluicegate.streams.contract.topics import REQUESTS
@@ -83,7 +91,13 @@ def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     attempt.phase = "held"
     untrack_lease(ctx, event.job_id)
     ctx.put(entry_name(event.job_id), attempt)
-    ctx.note(TIMER, "the output waits for its scanners", event.job_id, event.agent_id)
+    ctx.journal(  # the agent API waits for a sign that its report has arrived
+        AttemptRenewed,
+        **get_attempt_ids(event, attempt),
+        worker_id=event.worker_id,
+        earlier_agent_ids=list_earlier_ids(attempt),
+        awaits_scanners=True,
+    )
     return True
 
 

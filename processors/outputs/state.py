@@ -131,6 +131,11 @@ class AttemptIds(TypedDict):
     attempt: int
 
 
+def list_earlier_ids(attempt: Attempt) -> list[str]:
+    """Return the ids of the agents that have handed an attempt's job on."""
+    return [ancestor.agent_id for ancestor in attempt.ancestors]
+
+
 def get_attempt_ids(event: WorkerEvent | Granted, attempt: Attempt) -> AttemptIds:
     """Return the ids of the attempt that an input is about."""
     return {

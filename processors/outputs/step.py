@@ -40,6 +40,7 @@ from sluicegate.processors.outputs.state import (
     entry_name,
     get_attempt_ids,
     is_in_doubt,
+    list_earlier_ids,
     refuse,
     untrack_lease,
 )
@@ -313,12 +314,8 @@ def _end_if_revoked(ctx: OutputsContext, event: GrantRefused, pool: str) -> None
         _end_without_output(ctx, event, attempt, "revoked", f"`{revocation.by}` revoked `{revocation.scope}`")
 
 
-def _list_earlier_ids(attempt: Attempt) -> list[str]:
-    return [ancestor.agent_id for ancestor in attempt.ancestors]
-
-
 def _find_revocation(ctx: OutputsContext, event: WorkerEvent, attempt: Attempt) -> Revocation | None:
-    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id, _list_earlier_ids(attempt))
+    job_fields = (event.agent_id, attempt.topic, attempt.judged_tags, event.job_id, list_earlier_ids(attempt))
     return ctx.control.state.find_revocation(attempt.granted_under, *job_fields)
 
 
@@ -388,7 +385,7 @@ def _apply_worker_event(ctx: OutputsContext, event: WorkerEvent, attempt: Attemp
             AttemptRenewed,
             **get_attempt_ids(event, attempt),
             worker_id=event.worker_id,
-            earlier_agent_ids=_list_earlier_ids(attempt),
+            earlier_agent_ids=list_earlier_ids(attempt),
         )
     elif isinstance(event, Ended):
         if event.outcome in ("lapsed", "overran"):
@@ -474,7 +471,7 @@ def _start_attempt(ctx: OutputsContext, event: WorkerEvent | Granted, attempt: A
         **get_attempt_ids(event, attempt),
         worker_id=worker_id,
         is_assumed=is_assumed,
-        earlier_agent_ids=_list_earlier_ids(attempt),
+        earlier_agent_ids=list_earlier_ids(attempt),
     )
 
 

@@ -52,7 +52,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     ev.StopAnswered: f"{WORKER} was asked to stop {JOB}, attempt {{attempt}}: {{answer}}{{detail:, @}}",
     ev.AttemptOpened: f"output review waits for attempt {{attempt}} of {JOB}",
     ev.AttemptStarted: f"output review accepts the start of attempt {{attempt}} of {JOB}",
-    ev.AttemptRenewed: f"the lease of attempt {{attempt}} of {JOB} begins again",
+    ev.AttemptRenewed: f"attempt {{attempt}} of {JOB} has shown that it is alive",
     ev.AttemptReopened: f"output review accepts the late report of {JOB}",
     ev.Parked: f"{{event_type}} of {JOB} came early, and waits",
     ev.AttemptEnded: f"attempt {{attempt}} of {JOB} did not finish: {{outcome}}{{detail:, @}}",

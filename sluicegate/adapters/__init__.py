@@ -5,6 +5,7 @@ give the model only the reviewed output. Start reading at `client`, and then `li
 
 - `function` gates a plain Python function, and `mcp/` gates the tools of an MCP server.
 - `langchain`, `openai_agents` and `pydantic_ai` adapt these frameworks. They share `tools` and `threads`.
+- `lookups` has the functions with which an application supplies facts.
 - `values`, `tables` and `descriptions` convert Python objects to JSON for review, and back.
 - `status` has what a call returns, `conversations` adds the user's request to a call, and `api_requests` sends the
   HTTP requests.
@@ -16,12 +17,13 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
-    from sluicegate.adapters.client import AsyncClient, Client, Failed, Status, constraints
+    from sluicegate.adapters.client import AsyncClient, Client, Failed, Status, constraints, facts
     from sluicegate.adapters.conversations import conversation
     from sluicegate.adapters.function import gated
+    from sluicegate.adapters.lookups import LookupCall
 
-__all__ = ["AsyncClient", "Client", "Failed", "Status", "constraints", "conversation", "gated"]
-_MODULES: Final = {"conversation": "conversations", "gated": "function"}
+__all__ = ["AsyncClient", "Client", "Failed", "LookupCall", "Status", "constraints", "conversation", "facts", "gated"]
+_MODULES: Final = {"conversation": "conversations", "gated": "function", "LookupCall": "lookups"}
 
 
 def __getattr__(name: str) -> Any:

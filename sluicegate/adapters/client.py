@@ -38,21 +38,35 @@ from sluicegate.adapters.lifecycle import (
     poll_pending,
     run_lifecycle,
 )
+from sluicegate.adapters.lookups import LookupCall, LookupFunction, Lookups
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported, message_of
+from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.traceparent import TRACEPARENT, current_traceparent
 
 if TYPE_CHECKING:
     from sluicegate.adapters.api_requests import Exchange
 
-__all__ = ["AsyncClient", "Client", "Failed", "Refused", "Status", "Unreported", "constraints", "message_of", "new_id"]
+__all__ = [
+    "AsyncClient",
+    "Client",
+    "Failed",
+    "Refused",
+    "Status",
+    "Unreported",
+    "constraints",
+    "facts",
+    "message_of",
+    "new_id",
+]
 
 WAIT_SEC: Final = 30.0
 _TOOLS_REQUEST: Final = JobRequest("GET", "/v1/tools", {})
 _STATUS_FIELDS: Final = {field.name for field in fields(Status)} - {"error", "permitted_here", "submission"}
-_CONSTRAINTS: Final[ContextVar[dict[str, Any]]] = ContextVar("constraints")
+_PERMISSION: Final[ContextVar[Status]] = ContextVar("permission")
 
 Answer = TypeVar("Answer")
 Output = TypeVar("Output")
+Function = TypeVar("Function", bound=LookupFunction)
 
 
 class JobOptions(TypedDict, total=False):
@@ -112,16 +126,39 @@ def constraints() -> dict[str, Any]:
             return min(amount, int(constraints().get("max_amount_usd", amount)))
         ```
     """
-    return _CONSTRAINTS.get()
+    return _PERMISSION.get().constraints or {}
+
+
+def facts() -> dict[str, Any]:
+    """Return the facts on which the job was granted that a gated function or tool is running.
+
+    Returns:
+        The facts that your application's lookup has returned, by name. A fact is None if a person has approved the job
+        although the lookup failed. Facts that a worker has looked up are never included.
+
+    Raises:
+        LookupError: It is called outside a gated function or tool.
+
+    Example:
+        ```python
+        refunded: dict[str, int] = {}
+
+        @gated("job.shop.refund")
+        def refund(order: str) -> None:
+            if refunded.get(order, 0) != facts()["refunded_usd"]:
+                raise ValueError("the order has changed since the decision")
+        ```
+    """
+    return _PERMISSION.get().facts or {}
 
 
 @contextmanager
-def _set_constraints(permission: Status) -> Iterator[None]:
-    token = _CONSTRAINTS.set(permission.constraints or {})
+def _set_permission(permission: Status) -> Iterator[None]:
+    token = _PERMISSION.set(permission)
     try:
         yield
     finally:
-        _CONSTRAINTS.reset(token)
+        _PERMISSION.reset(token)
 
 
 def _never_run(_: Any) -> NoReturn:
@@ -152,13 +189,14 @@ class _Operations(ABC, Generic[Answer, Output]):
         self.url = self._api.url
         """The address of the agent API."""
         self._transports = Transports(self._api.endpoint)
+        self._lookups = Lookups()
 
     @abstractmethod
     def _request_status(self, request: JobRequest) -> Answer: ...
 
     @abstractmethod
     def _drive(self, lifecycle: Lifecycle, run: Callable[[Any], Output]) -> Answer:
-        """Run a lifecycle to its end: send each request that it yields, and call ``run`` if it yields a status."""
+        """Run a lifecycle to its end: send its requests, answer its lookups, and call ``run`` for a permission."""
 
     def _build_exchange(self, request: JobRequest) -> Exchange:
         from sluicegate.adapters.api_requests import Exchange
@@ -169,6 +207,41 @@ class _Operations(ABC, Generic[Answer, Output]):
             api = api._replace(headers=api.headers | {"traceparent": traceparent})
         params = add_conversation(request.params) if request.path == "/v1/jobs" else request.params
         return Exchange(request.method, request.path, params, api, self._retry_sec * request.retry_factor)
+
+    def _build_submission(self, topic: str, payload: Any, options: JobOptions) -> dict[str, Any]:
+        offer = {"can_look_up": True} if self._lookups.can_answer(topic) else {}
+        return {"topic": topic, "payload": payload, **options, **offer}
+
+    def lookup(self, topics: str) -> Callable[[Function], Function]:
+        """Register a function that looks up facts for the gate, for actions with `lookup_by: application`.
+
+        `call`, `resume`, `prepare` and `wait` call it whenever the gate asks. If it raises an error, a person decides.
+
+        Args:
+            topics: The pattern of topics; `*` matches any characters. The first lookup that matches answers.
+
+        Returns:
+            A decorator for a function, plain or `async`, that takes a `LookupCall`. The function returns a dictionary
+            with the facts that the action declares under `lookup`, and optionally `details` and `recipient`.
+
+        Raises:
+            BadInput: The pattern is missing.
+
+        Example:
+            ```python
+            @client.lookup("job.shop.refund")
+            def refund_facts(call):
+                return {"is_large": call.payload["amount"] > 100}
+            ```
+        """
+        if callable(topics):
+            raise BadInput('`lookup` needs a topic; write `@client.lookup("job.shop.refund")`')
+
+        def register(function: Function) -> Function:
+            self._lookups.add(topics, function)
+            return function
+
+        return register
 
     def call(
         self,
@@ -209,7 +282,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        submission = {"topic": topic, "payload": payload, **options}
+        submission = self._build_submission(topic, payload, options)
         budget = WaitBudget(wait_sec, work_sec)
         claim, job_id = claim or new_id(), job_id or choose_job_id("", options)
         if isinstance(job_id, CallLookup):
@@ -276,11 +349,11 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        submission = {"topic": topic, "payload": payload, **options}
+        submission = self._build_submission(topic, payload, options)
         return self._drive(obtain_permission(job_id, claim, submission, WaitBudget(wait_sec, WAIT_SEC)), _never_run)
 
     def wait(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:
-        """Wait while a job is `pending`. It changes nothing.
+        """Wait while a job is `pending`. It changes nothing, except that it answers with a registered `lookup`.
 
         Args:
             job_id: The id of the job.
@@ -293,7 +366,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
-        return self._drive(poll_pending(job_id, WaitBudget(wait_sec, 0)), _never_run)
+        return self._drive(poll_pending(job_id, WaitBudget(wait_sec, 0), self._lookups.can_answer), _never_run)
 
     def submit(
         self,
@@ -509,8 +582,10 @@ class Client(_Operations[Status, Any]):
                 try:
                     if isinstance(step, JobRequest):
                         result = self._send(step) if step.path == CALLS_PATH else self._request_status(step)
+                    elif isinstance(step, LookupCall):
+                        result = self._lookups.answer(step)
                     else:
-                        with _set_constraints(step):
+                        with _set_permission(step):
                             result = run(step.payload)
                 except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle
                     step = lifecycle.throw(error)
@@ -576,8 +651,10 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
                 try:
                     if isinstance(step, JobRequest):
                         result = await (self._send(step) if step.path == CALLS_PATH else self._request_status(step))
+                    elif isinstance(step, LookupCall):
+                        result = await self._lookups.answer_async(step)
                     else:
-                        with _set_constraints(step):
+                        with _set_permission(step):
                             async with asyncio.timeout(constraints().get("max_runtime_sec")):
                                 result = await run(step.payload)
                 except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle

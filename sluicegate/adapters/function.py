@@ -17,7 +17,7 @@ import inspect
 from collections.abc import Callable, Collection, Coroutine
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, cast, overload
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, JobOptions, Status, choose_job_id
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Function, JobOptions, Status, choose_job_id
 from sluicegate.adapters.values import encode_arguments
 from sluicegate.schemas.errors import BadInput, BadPayload
 
@@ -47,6 +47,16 @@ class Gated(Protocol, Generic[P, Answer_co]):
 
         Returns:
             The function, to be called with its usual arguments.
+        """
+
+    def lookup(self, function: Function) -> Function:
+        """Register a function that looks up facts about each call, if the action has `lookup_by: application`.
+
+        Args:
+            function: As for `Client.lookup`.
+
+        Returns:
+            The same function, so that you can write `@pay.lookup`.
         """
 
     def resume(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer_co:
@@ -121,7 +131,17 @@ def _make_decorator(
         _check_gateable(function, signature)
         if client is not None and not isinstance(client, kind):
             raise BadInput(f"the client of `{topic}` does not fit its function; use `{kind.__name__}`")
-        get_client: Callable[[], Any] = functools.cache(lambda: client or kind())
+        open_client: Callable[[], Any] = functools.cache(lambda: client or kind())
+        lookups: list[Any] = []
+
+        def lookup(look_up: Function) -> Function:
+            lookups[:] = [look_up]  # the client is only made by the first call, when the environment is complete
+            return look_up
+
+        def get_client() -> Any:
+            for look_up in lookups:
+                open_client().lookup(topic)(look_up)
+            return open_client()
 
         def run(payload: Any) -> Any:
             bound = inspect.BoundArguments(signature, payload)
@@ -145,7 +165,7 @@ def _make_decorator(
             return get_client().resume(job_id, run, topic=topic, wait_sec=wait_sec, enforces=enforces)
 
         wrapper = once(None)
-        wrapper.once, wrapper.resume = once, resume
+        wrapper.once, wrapper.resume, wrapper.lookup = once, resume, lookup
         return wrapper
 
     return cast(_Decorator, decorate)

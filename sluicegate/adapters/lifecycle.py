@@ -10,6 +10,8 @@ for a person goes like this:
     that Status, meaning "run now"    what the tool returned
     POST /v1/jobs/ID/output           Status(state="succeeded", output=...)
 
+If the gate needs facts from the application, the lifecycle yields a `LookupCall`, and posts what the client sends back.
+
 A call that has no id of its own first asks the agent API which job it is. The rules for retries and cancellations are
 there too, in `api/calls/lifecycle.py`.
 
@@ -24,13 +26,15 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Collection, Generator, Mapping
+from collections.abc import Callable, Collection, Generator, Mapping
 from contextlib import suppress
 from contextvars import ContextVar
+from functools import partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
 from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_folders
+from sluicegate.adapters.lookups import LookupCall
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
 from sluicegate.schemas.constraints import find_unenforced
@@ -48,6 +52,9 @@ CALL_TERMS: Final[tuple[str, ...]] = (
 )
 """The fields of a submission that must be equal for identical calls to join."""
 POLL_SEC_MAX: Final = 50.0
+CHECK_SEC_MAX: Final = 660.0
+"""How long a call waits while its job is `checking`. A policy can give a lookup or a scanner up to 600 s."""
+ERROR_CHARS_MAX: Final = 1_000
 TYPES_CHARS_MAX: Final = 60_000
 RELAYED_TRACEPARENT: Final = ContextVar("traceparent", default="")
 """The trace context of the caller in another process on whose behalf this task runs."""
@@ -63,8 +70,8 @@ class JobRequest(NamedTuple):
     retry_factor: float = 1
 
 
-Lifecycle = Generator[JobRequest | Status, Any, Status]
-"""A generator that yields a request to send or a permission to run the tool, and returns the job's last status."""
+Lifecycle = Generator[JobRequest | Status | LookupCall, Any, Status]
+"""A generator that yields a request to send, a permission to run the tool or a lookup, and returns the last status."""
 
 
 def build_job_request(job_id: str, method: str, suffix: str = "", retry_factor: float = 1, **params: Any) -> JobRequest:
@@ -125,6 +132,18 @@ class WaitBudget:
 
     def __init__(self, wait_sec: float, work_sec: float) -> None:
         self._started, self._wait_sec, self._work_sec = time.monotonic(), wait_sec, work_sec
+        self._checking_since: float | None = None
+
+    def should_ask_again(self, status: Status) -> bool:
+        """Return whether to go on waiting. A check needs no person, so a call waits for it even without time left.
+
+        The agent API holds each request about such a job for a while, even if its `wait_sec` is 0.
+        """
+        if status.state != "checking":
+            self._checking_since = None
+            return self.compute_wait_sec(status) > 0
+        self._checking_since = self._checking_since or time.monotonic()
+        return time.monotonic() < self._checking_since + CHECK_SEC_MAX
 
     def compute_wait_sec(self, status: Status | None = None) -> float:
         """Return the `wait_sec` of the next request; 0 if there is nothing to wait for, or no time left."""
@@ -137,12 +156,38 @@ class WaitBudget:
         return max(0, min(POLL_SEC_MAX, self._started + limit_sec - time.monotonic()))
 
 
-def poll_pending(job_id: str, budget: WaitBudget) -> Lifecycle:
-    """Wait while a job is ``pending``."""
+def poll_pending(job_id: str, budget: WaitBudget, can_answer: Callable[[str], bool]) -> Lifecycle:
+    """Wait while a job is ``pending``. If ``can_answer`` accepts its topic, answer its lookups meanwhile.
+
+    An approved job may have to wait again if its facts have become worse, and the run should then stay parked.
+    """
     status: Status = yield build_job_request(job_id, "GET", wait_sec=0)
-    while status.pending and (wait_sec := budget.compute_wait_sec(status)):
-        status = yield build_job_request(job_id, "GET", wait_sec=wait_sec)
+    while status.pending or (status.lookup is not None and can_answer(status.lookup["topic"])):
+        if not budget.should_ask_again(status):
+            break
+        yield from _answer_lookup(status)
+        status = yield build_job_request(job_id, "GET", wait_sec=budget.compute_wait_sec(status))
     return status
+
+
+def _answer_lookup(status: Status) -> Generator[JobRequest | LookupCall, Any, None]:
+    """If a job needs facts, let the client look them up, and send them or the error to the agent API."""
+    if (lookup := status.lookup) is None:
+        return
+    names = "topic", "payload", "on_behalf_of", "is_user_authenticated", "timeout_sec"
+    request = partial(build_job_request, status.job_id, "POST", "/facts", lookup_id=lookup["lookup_id"])
+    try:
+        facts = yield LookupCall(status.job_id, **{name: lookup[name] for name in names})
+    except Exception as error:  # noqa: BLE001  # only the reviewer reads it, because it may quote a customer's record
+        LOGGER.warning("job `%s`: its lookup has failed, so a person is asked: %s", status.job_id, type(error).__name__)
+        yield request(error=f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX])
+        return
+    try:
+        yield request(facts=facts)
+    except Refused as refused:
+        if refused.status not in (400, 413):
+            raise
+        yield request(error=f"the agent API cannot read the facts: {refused}")
 
 
 @dataclasses.dataclass
@@ -221,7 +266,9 @@ def obtain_permission(
             if types is not None:
                 body["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
             status = yield JobRequest("POST", "/v1/jobs", body)
-        while wait_sec := budget.compute_wait_sec(status):
+        while budget.should_ask_again(status):
+            yield from _answer_lookup(status)
+            wait_sec = budget.compute_wait_sec(status)
             status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **resume_params)
     except (Exception, GeneratorExit):
         raise
@@ -274,8 +321,8 @@ def _report_and_wait(status: Status, output: _Output, budget: WaitBudget) -> Lif
     if status.state == "permitted":
         status = report_status = yield from _send_report(status.job_id, output.report)
     with suppress(SluicegateError):  # keep the last status: an error would hide that the job has run
-        while wait_sec := budget.compute_wait_sec(status):
-            status = yield build_job_request(status.job_id, "GET", wait_sec=wait_sec)
+        while budget.should_ask_again(status):
+            status = yield build_job_request(status.job_id, "GET", wait_sec=budget.compute_wait_sec(status))
         if status is not report_status and status.is_released:
             status = yield output.report  # only the response to a report has the parts that are not in the log
     return status
@@ -314,7 +361,7 @@ def _restore_arguments(permission: Status) -> Any:
 def _run(permission: Status, enforces: Collection[str]) -> Generator[JobRequest | Status, Any, _Output]:
     """Let the client run the permitted tool, and return the output to report, also if the tool fails or cannot run."""
     job_id = permission.job_id
-    names = ", ".join(find_unenforced(permission.constraints, enforces))
+    names = ", ".join(find_unenforced(permission.constraints, [*enforces, *(permission.met_constraints or ())]))
     if names:
         LOGGER.warning("job `%s` has not run; if its tool keeps %s, say so with `enforces`", job_id, names)
         reason = f"the call has not run: the tool does not enforce {names}"

@@ -37,6 +37,9 @@ class Status:
         run_by: `agent` or `worker`.
         payload: With a permission: the arguments to run it with.
         constraints: With a permission: its limits, by name.
+        met_constraints: With a permission: the constraints that the gate has checked against the looked-up facts.
+        facts: With a permission: the facts that the application has supplied; never for the model.
+        lookup: The facts that the gate needs from the application now; see `Client.lookup`. Never for the model.
         output: The reviewed output. It has the function's own objects wherever review has changed nothing.
         review: What the review did with the output.
         reviewer_question: A question that waits for `Client.answer`.
@@ -66,6 +69,9 @@ class Status:
     review: str | None = None
     reviewer_question: str | None = None
     user_question: str | None = field(default=None, repr=False, kw_only=True)
+    met_constraints: list[str] | None = field(default=None, repr=False, kw_only=True)
+    facts: dict[str, Any] | None = field(default=None, repr=False, kw_only=True)
+    lookup: dict[str, Any] | None = field(default=None, repr=False, kw_only=True)
     notice: str | None = field(default=None, kw_only=True)
     has_run: bool | None = field(default=None, kw_only=True)
     interrupted: bool = False
@@ -88,7 +94,7 @@ class Status:
     def pending(self) -> bool:
         """Whether it waits for a person, an operator or a worker. If so, park the run where possible."""
         is_agents_turn = self.state in ("ready", "permitted") or (self.state == "running" and self.run_by == "agent")
-        return not self.done and not is_agents_turn
+        return not self.done and not is_agents_turn and self.lookup is None
 
     @property
     def text(self) -> str:

@@ -21,7 +21,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any, Final, Generic, TypeVar
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Refused, Status, message_of
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Function, Refused, Status, message_of
 from sluicegate.adapters.conversations import get_conversation_id
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.files.names import tool_topic
@@ -149,6 +149,32 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
 
     @abstractmethod
     def _build_resume(self, parked: Parked, pending: Collection[str]) -> Resumed: ...
+
+    def lookup(self, tool: str) -> Callable[[Function], Function]:
+        """Register a function that looks up facts about a tool's calls, if its action has `lookup_by: application`.
+
+        Register it in every process that resumes parked runs, because the gate asks again after an approval.
+
+        Args:
+            tool: The name of the tool.
+
+        Returns:
+            A decorator, as `Client.lookup` does.
+
+        Raises:
+            BadInput: The name is missing.
+
+        Example:
+            ```python
+            @gate.lookup("refund")
+            def refund_facts(call):
+                return {"is_large": call.payload["amount"] > 100}
+            ```
+        """
+        if callable(tool):
+            raise BadInput('`lookup` needs the name of a tool; write `@gate.lookup("refund")`')
+        topic = self.topic(tool)
+        return lambda function: self.api.lookup(topic)(self.async_api.lookup(topic)(function))
 
     def questions(self, parked: Parked) -> dict[str, str]:
         """Return what the policy asks the user about a parked run. Show each with its call, and never to the model.

@@ -17,7 +17,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from sluicegate.api.jobs.agent_jobs import Declined, current_token_user
-from sluicegate.api.models import CallLookup, Start, Submission
+from sluicegate.api.models import CallLookup, Facts, Start, Submission
 from sluicegate.files.names import ID
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.schemas.end_users import NO_USER, EndUser
@@ -57,7 +57,7 @@ def choose_user(policy: CompiledPolicy, agent_id: str, params: Submission | Call
     return _verify_user(policy, agent_id, signed_request, params.correlation_id, at_ms)
 
 
-def find_signed_user(policy: CompiledPolicy, agent_id: str, params: Start) -> EndUser | None:
+def find_signed_user(policy: CompiledPolicy, agent_id: str, params: Start | Facts) -> EndUser | None:
     """Return the only user whose job a start may reach; None unless it has a signed request that names a user.
 
     A start names no conversation, and a run may be resumed late, so the signed request may be for any conversation and

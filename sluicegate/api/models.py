@@ -16,7 +16,7 @@ JOB_ID: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,199}$"
 Id = Annotated[str, Field(pattern=ID)]
 RunBy = Literal["worker", "agent"]
 State = Literal[
-    "paused", "waiting", "queued", "ready", "permitted", "running", "output_held",
+    "checking", "paused", "waiting", "queued", "ready", "permitted", "running", "output_held",
     "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
 ]  # fmt: skip
 
@@ -100,6 +100,9 @@ class Submission(CallTerms, Start):
     """Your own id for the job, or one from `POST /v1/calls`. With the same id, topic, payload and tags you get the same
     job, so it is safe to repeat the request. Without an id, a call joins an identical call of its conversation as
     `POST /v1/calls` describes, and a call without a `correlation_id` is always a new job."""
+    can_look_up: bool = False
+    """Whether your program answers this job's `lookup`, now and after every wait. If not, a lookup with
+    `lookup_by: application` fails, and a person decides. The model must not be able to set this."""
     context: Any = None
     """Any JSON that helps a reviewer decide. It is shown as the agent's own words."""
     correlation_id: Id | None = None
@@ -188,13 +191,46 @@ class UserAnswer(Model):
     """What the user said. With `nobody`, if they could not be asked, the job goes to the reviewers."""
 
 
+class Facts(Model):
+    """Your program's answer to a `lookup`."""
+
+    lookup_id: Id
+    """The id in the `lookup`."""
+    facts: Any = None
+    """An object with a value for each fact. It may also have `details` for the reviewer, and the `recipient`."""
+    error: str | None = None
+    """Why the lookup has failed, instead of `facts`. The reviewer sees its first 1,000 characters."""
+    session: SessionFields | None = None
+    """If its `signed_request` names a user, you reach only their jobs."""
+
+
+class LookupRequest(Model):
+    """The facts that the gate needs from your program before it can decide."""
+
+    lookup_id: str
+    """Send this with your answer."""
+    topic: str
+    """The job's topic."""
+    payload: Any
+    """The arguments to look up. The agent has chosen them, and a person may have edited them."""
+    facts: dict[str, Literal["number", "boolean", "text"]]
+    """The type of each fact that you must return."""
+    on_behalf_of: str | None
+    """The job's end user."""
+    is_user_authenticated: bool
+    """Whether a token or a front end has named that user. If not, the agent has only claimed the user."""
+    timeout_sec: float
+    """For how many more seconds the gate waits for the answer."""
+
+
 class JobStatus(Model):
     """The status of a job."""
 
     job_id: str
     """The id of the job. It is valid at every instance of the agent API."""
     state: State
-    """Not ended: `waiting` for a person; `paused` by an operator; `queued` for a worker; `ready` for you to start;
+    """Not ended: `checking`: the gate waits for a lookup or a scanner, so answer the `lookup` or else ask again;
+    `waiting` for a person; `paused` by an operator; `queued` for a worker; `ready` for you to start;
     `permitted`: run it now and report the output; `running` in a worker or under another claim; `output_held` for a
     person. Ended: `succeeded`; `failed`; `denied`; `expired` (nobody answered); `withdrawn`; `lapsed` (no worker took
     it); `unknown` (it started, and nobody reported its end)."""
@@ -216,6 +252,12 @@ class JobStatus(Model):
     """If `permitted`: as submitted."""
     constraints: dict[str, Any] | None = None
     """If `permitted`: the limits to obey. If you cannot obey one, do not run the job, and report a failure."""
+    met_constraints: list[str] | None = None
+    """If `permitted`: the `constraints` that the gate has checked against the looked-up facts, so you need not."""
+    facts: dict[str, Any] | None = None
+    """If `permitted`: the facts from your program on which it was granted; a missing one is null. Not for the model."""
+    lookup: LookupRequest | None = None
+    """If `checking`: what your program must look up and send to `facts`. Do not show it to the model."""
     output: Any = None
     """If it has ended: the output after review. This is what the model may read."""
     review: Literal["passed", "redacted", "withheld", "incomplete"] | None = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import secrets
@@ -20,7 +21,7 @@ from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
 from sluicegate.api.end_users import choose_user, find_signed_user, get_token_user
-from sluicegate.api.jobs.agent_jobs import STEP_SEC_MAX, AgentJobs, Call, Declined
+from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, RECHECK_SEC, STEP_SEC_MAX, AgentJobs, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import (
     WAIT_SEC_MAX,
@@ -28,8 +29,10 @@ from sluicegate.api.models import (
     CallTerms,
     Cancellation,
     ConversationEnd,
+    Facts,
     FoundJob,
     JobStatus,
+    LookupRequest,
     Model,
     Reply,
     Report,
@@ -42,10 +45,20 @@ from sluicegate.api.models import (
     Withdrawn,
 )
 from sluicegate.api.reading import AgentReading
-from sluicegate.api.status import CANCELLED, JOINED, REPEATED, build_job_status, describe_edits, get_error_type
+from sluicegate.api.status import (
+    CANCELLED,
+    JOINED,
+    MESSAGES,
+    REPEATED,
+    build_job_status,
+    describe_edits,
+    get_error_type,
+)
 from sluicegate.clients.jobs.intents import new_job_id
+from sluicegate.grants.decision import Refuse
 from sluicegate.grants.decision import Start as Permission
 from sluicegate.grants.large_outputs import to_api_review
+from sluicegate.grants.lookups import Answer, fail, split_answer
 from sluicegate.grants.outcomes import OUTPUT_BYTES_MAX
 from sluicegate.policies.output.binary import summarize
 from sluicegate.policies.output.loggable import (
@@ -56,7 +69,7 @@ from sluicegate.policies.output.loggable import (
 )
 from sluicegate.policies.parsing.work import Budget, OverBudget
 from sluicegate.policies.snapshot.tasks import shorten_output, shorten_payload
-from sluicegate.schemas.end_users import EndUser
+from sluicegate.schemas.end_users import EndUser, get_user
 from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ConversationEnded
 from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
@@ -66,9 +79,11 @@ from sluicegate.schemas.tool_definitions import definition_hash, definition_text
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE
 
-FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm", "parents")
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm", "parents", "can_look_up")
 MODEL_EXTRA_SEC: Final = 10.0
 """How much longer than its `wait_sec` a call waits for a model. Our clients give up on a response after 15 s more."""
+CHECK_SEC_MAX: Final = 10.0
+"""How long a call waits for a lookup or a scanner, even if its `wait_sec` is less."""
 PAYLOAD_TYPES_KEY: Final = "payload_types"
 CALL_PREFIX: Final = CallLookup.model_fields["prefix"].default
 PARTS_MISSING: Final = "the call has not run: the log has only the hash of a large argument; make the call again"
@@ -83,6 +98,7 @@ class RequestContext:
 
     ``logged_bytes`` is how much of the request has gone to the log, if that may be less than all of it.
     ``agent_has_copy`` says that the caller will never ask for an output that passed review.
+    ``check_sec`` is how long after its start the request waits for a lookup or a scanner in any case.
     ``user`` is the end user of the token, until an operation has read another one from its request.
     """
 
@@ -98,6 +114,7 @@ class RequestContext:
     headers: Mapping[str, str]
     logged_bytes: int | None = None
     agent_has_copy: bool = False
+    check_sec: float = CHECK_SEC_MAX
     user: EndUser = field(default_factory=get_token_user)
 
     async def build_status(
@@ -310,7 +327,7 @@ async def start_job(ctx: RequestContext, params: Start) -> JobStatus:
 
 
 async def _take_permission(ctx: RequestContext, params: Start, claim: str, payload: LoggableValue | None) -> JobStatus:
-    model_until_ms = (await ctx.jobs.require_job(ctx.job_id)).model_until_ms
+    job = await ctx.jobs.require_job(ctx.job_id)
     deadline = ctx.started_at + params.wait_sec
 
     def has_folders(judged: Session, granted: Any) -> bool:
@@ -322,10 +339,14 @@ async def _take_permission(ctx: RequestContext, params: Start, claim: str, paylo
     names_folders = params.session is not None and _FOLDER_FIELDS & params.session.model_fields_set
     call = Call(params.topic, has_folders=has_folders if names_folders else None)
     with ctx.calls.waiting(ctx.job_id, claim):
-        if model_until_ms is not None:
+        if job.is_being_checked:
+            job = await ctx.jobs.wait_for_checks(ctx.job_id, max(deadline, ctx.started_at + ctx.check_sec))
+        if (model_until_ms := job.model_until_ms) is not None:
             latest = min(deadline + MODEL_EXTRA_SEC, ctx.started_at + WAIT_SEC_MAX)
             await ctx.jobs.wait_for_model(ctx.job_id, model_until_ms, latest)
         job, permission = await ctx.jobs.take_permission(ctx.job_id, claim, call, deadline, ctx.check_not_revoked)
+    if job.lookup is not None:
+        return await _describe_lookup(ctx, job, deadline)
     status = await ctx.build_status(job, permission, claim=claim)
     if permission is None or job.grant is None:
         ctx.calls.note_delivered(job)
@@ -343,6 +364,48 @@ async def _take_permission(ctx: RequestContext, params: Start, claim: str, paylo
     return status
 
 
+async def _describe_lookup(ctx: RequestContext, job: TrackedJob, deadline: float) -> JobStatus:
+    """Return the status of a job that needs facts from the caller. `/mcp` and the hooks never get the question."""
+    assert job.lookup is not None
+    (record, lookup), opened = job.lookup, await ctx.jobs.open_lookup(job)
+    if isinstance(opened, Refuse):  # the gate would otherwise notice a revocation only when its timer fires
+        return await ctx.build_status(await ctx.jobs.answer_lookup(job, Answer(has_failed=True)))
+    status = await ctx.build_status(job)
+    if not isinstance(opened, Permission):
+        await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))  # no record says when the pause ends
+        status.state, status.message = "paused", MESSAGES["paused"]
+        return status
+    status.lookup = LookupRequest(
+        lookup_id=lookup.lookup_id,
+        topic=lookup.topic,
+        payload=restore(opened.payload, None),
+        facts={fact.name: fact.kind for fact in lookup.facts},
+        on_behalf_of=lookup.on_behalf_of,
+        is_user_authenticated=get_user(lookup).is_authenticated,
+        timeout_sec=max(0, record.timestamp_ms + lookup.timeout_ms - wall_clock.now_ms()) / 1000,
+    )
+    return status
+
+
+async def supply_facts(ctx: RequestContext, params: Facts) -> JobStatus:
+    """Answer the `lookup` of a job with facts from your own records, or with an error. Then go on with `start`.
+
+    The model must not be able to call this. Only the first answer counts, and a late one is ignored, so it is safe to
+    repeat. After an error, or if a fact is missing or has the wrong type, a person decides about the job.
+    """
+    user = find_signed_user(ctx.catalogue.policy, ctx.jobs.agent_id, params)
+    await ctx.jobs.require_job(ctx.job_id, user=user)
+    # Another instance may have shown the question, which this one has not read yet.
+    job = await ctx.jobs.wait_for_checks(ctx.job_id, time.monotonic() + INDEX_LAG_SEC_MAX)
+    if job.lookup is not None and job.lookup.event.lookup_id == params.lookup_id:
+        if params.error is None:
+            answer = await ctx.jobs.run_in_thread(split_answer, job.lookup.event, params.facts)
+        else:
+            answer = fail(params.error)
+        job = await ctx.jobs.answer_lookup(job, answer)
+    return await ctx.build_status(job)
+
+
 def choose_tool_payload(logged: Any, sent: Any, loggable: LoggableValue | None) -> Any:
     """Return the payload for the tool: exactly the one that was ``sent``, unless a person has edited it."""
     if loggable is not None and to_json_bytes(logged) == loggable.content:
@@ -353,10 +416,12 @@ def choose_tool_payload(logged: Any, sent: Any, loggable: LoggableValue | None) 
 async def get_job(ctx: RequestContext, params: Wait) -> JobStatus:
     """Wait for a job, without changing it.
 
-    It answers as soon as the job has ended, is `ready` for you to start, has a `user_question`, or a reviewer asks
-    a new question.
+    It answers as soon as the job has ended, is `ready` for you to start, has a `user_question` or a `lookup`, or a
+    reviewer asks a new question.
     """
     job = await _wait_for_update(ctx, params)
+    if job.lookup is not None:
+        return await _describe_lookup(ctx, job, ctx.started_at + params.wait_sec)
     status = await ctx.build_status(job)
     if status.review != "incomplete":  # whoever has the missing parts still has to get the whole result
         ctx.calls.note_delivered(job)
@@ -367,11 +432,11 @@ async def _wait_for_update(ctx: RequestContext, params: Wait) -> TrackedJob:
     earlier_question = (await ctx.jobs.require_job(ctx.job_id)).fold.question
 
     def has_update(job: TrackedJob) -> bool:
-        return (
-            job.has_ended or job.state == "ready" or job.asks_user or job.fold.question not in (None, earlier_question)
-        )
+        needs_caller = job.state == "ready" or job.asks_user or job.lookup is not None
+        return job.has_ended or needs_caller or job.fold.question not in (None, earlier_question)
 
-    return await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec)
+    job = await ctx.jobs.wait_until(ctx.job_id, has_update, ctx.started_at + params.wait_sec)
+    return await ctx.jobs.wait_for_checks(ctx.job_id, ctx.started_at + ctx.check_sec) if job.is_being_checked else job
 
 
 async def report_output(ctx: RequestContext, params: Report) -> JobStatus:
@@ -494,6 +559,7 @@ JOB_OPERATIONS: Final = (
     # Only a POST takes a permission, because clients and proxies repeat a GET freely.
     Operation("POST", "/v1/jobs/{job_id}/start", start_job, Start),
     Operation("POST", "/v1/jobs/{job_id}/output", report_output, Report, submits_output=True),
+    Operation("POST", "/v1/jobs/{job_id}/facts", supply_facts, Facts),
     Operation("POST", "/v1/jobs/{job_id}/answer", answer_reviewer, Reply),
     Operation("POST", "/v1/jobs/{job_id}/confirm", confirm_job, UserAnswer),
     Operation("POST", "/v1/jobs/{job_id}/cancel", cancel_call, Cancellation, stops_job=True),

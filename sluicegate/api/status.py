@@ -32,6 +32,7 @@ from sluicegate.processors.gate.identical_calls import DENIED_BEFORE
 
 _LATER_HINT: Final = "Do other work, or tell the user, and check again later."
 MESSAGES: Final[dict[State, str]] = {
+    "checking": f"This call is being checked and has not run yet. {_LATER_HINT} Do not try another way.",
     "waiting": f"This call waits for a person's approval. {_LATER_HINT} Do not try another way.",
     "paused": f"This call is on hold. {_LATER_HINT} Do not try another way.",
     "queued": f"This call is allowed and has no result yet. {_LATER_HINT}",
@@ -60,6 +61,7 @@ LOST: Final = (
     "This call started, but was cut off, so it may have taken effect. A person decides whether it runs again. Do not "
     f"repeat it. {_LATER_HINT}"
 )
+SCANNING: Final = f"This call has run, and its output is being checked. Do not run it again. {_LATER_HINT}"
 REPEATED: Final = "An earlier attempt of this call was cut off, and may have taken effect too. Tell the user."
 EDITED: Final = "A reviewer changed the arguments of this call"
 JOINED: Final = (
@@ -104,11 +106,14 @@ def build_job_status(
         status.reason = job.decision.reason
         status.run_by = "agent" if job.by_agent else "worker"
     if permission is not None:
-        status.payload, status.constraints = permission.payload, permission.constraints
+        status.payload, status.constraints, status.facts = permission.payload, permission.constraints, permission.facts
+        status.met_constraints = [] if job.grant is None else job.grant.met_constraints
     if job.fold.question is not None:
         status.reviewer_question = job.fold.question.text
-    if job.has_lost_attempt and state in ("waiting", "paused"):
+    if job.has_lost_attempt and state in ("checking", "waiting", "paused"):
         status.message = LOST
+    elif job.awaits_scanners:
+        status.state, status.message, status.has_run = "checking", SCANNING, True
     elif state == "output_held":
         status.has_run = True
     if outcome is not None:

@@ -70,7 +70,7 @@ class Pending:
 
     @property
     def state(self) -> JobState | Literal["submitted"]:
-        """`submitted`, `paused`, `waiting`, `queued`, `running`, `output_held`, or the outcome."""
+        """`submitted`, `checking`, `paused`, `waiting`, `queued`, `running`, `output_held`, or the outcome."""
         with self._changed:
             return self._fold.state
 

@@ -206,6 +206,7 @@ class Gate:
             now_ms=self._tenant.log.clock_ms,
             **options,
         )
+        intent.can_look_up = True  # `lookup` also stands in for the function of an application
         record = self._tenant.signed(agent_key(agent_id), INTENTS, agent_id, intent)
         handle = Handle(agent_id=agent_id, job_id=intent.job_id, job_hash=intent.job_hash)
         self.run()
@@ -287,6 +288,8 @@ class Gate:
 
     def lookup(self, topics: str) -> Callable[[H], H]:
         """Register a lookup. Jobs that wait for one get their answer at once.
+
+        It also answers for an action with `lookup_by: application`.
 
         Without a lookup, a job waits until `advance` passes its `lookup_timeout_sec`, and then goes to a person.
 

@@ -127,7 +127,7 @@ class Job:
 
     @property
     def state(self) -> str:
-        """`paused`, `waiting` (for a person), `queued` (for a worker), `running`, `output_held`, or the outcome."""
+        """`checking`, `paused`, `waiting` (for a person), `queued`, `running`, `output_held`, or the outcome."""
         return self._refresh().state
 
     @property

@@ -176,8 +176,10 @@ def get_runner_at_grant(event: Event, appended_ms: int) -> str | None:
 def _get_gate_state(event: SubmissionEvent) -> JobState | None:
     """The state after an event of the gate; None if the event does not change it."""
     match event:
-        case Held() | Compared() | LookupAwaited():
+        case Held():
             return "paused"
+        case Compared() | LookupAwaited():
+            return "checking"
         case Decision() if event.decision != "DENY":
             return "queued" if event.asks == "nobody" else "waiting"
         case AttemptLost():

@@ -143,6 +143,7 @@ def test_no_other_token_reaches_a_users_job(site: Site, other: str) -> None:
         ("POST", "/cancel", {"claim": "c"}),
         ("POST", "/output", {"output": 1}),
         ("POST", "/answer", {"answer": "yes"}),
+        ("POST", "/facts", {"lookup_id": "l", "facts": {}}),
         ("POST", "/confirm", {"answer": "confirmed"}),
     ]
     for method, suffix, body in attempts:

@@ -225,7 +225,7 @@ class ToolJobs:
             status = await wait(status, deadline - time.monotonic())
         if status.user_question:
             status = await self._ask_user(status, params, callbacks)
-            status = await wait(status, self.wait_sec or (1 if status.state in ("queued", "ready") else 0))
+            status = await wait(status, self.wait_sec or (1 if status.state in ("checking", "queued", "ready") else 0))
         self.claims.release(claim)  # not after an error, because the job may then still count as running
         await self._withdraw_outdated(call, status)
         return self._build_answer(status, tool)

@@ -1,4 +1,4 @@
-import type { CallOptions, Client } from "./index.js";
+import type { CallOptions, Client, Lookup } from "./index.js";
 
 export interface GateOptions<Name extends PropertyKey> {
   /** The id of the conversation. With it and the same messages, a repeated call is the same job, and runs once. */
@@ -11,6 +11,8 @@ export interface GateOptions<Name extends PropertyKey> {
   workers?: readonly Name[];
   /** The constraints that each tool keeps. It finds them as `constraints` in the second argument of `execute`. */
   enforces?: Partial<Record<Name, readonly string[]>>;
+  /** The lookup of each tool. The tool finds its answer as `facts` in the second argument of `execute`. */
+  lookups?: Partial<Record<Name, Lookup>>;
   /**
    * After so many seconds the model gets the job's id, and can ask again with the added tool `sluicegate_check`.
    * Default: a call waits until a person decides or the request expires.

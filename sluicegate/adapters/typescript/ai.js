@@ -50,7 +50,7 @@ function gateInPlace(tools, name) {
 }
 
 export function gated(group, tools, options = {}) {
-  const { runId, topics = {}, ungated = [], workers = [], enforces = {}, waitSec = Infinity, signal } = options;
+  const { runId, topics = {}, ungated = [], workers = [], enforces = {}, lookups = {}, waitSec = Infinity, signal } = options;
   // If this removed option were ignored, the tools would run as the agent in the environment, under its policy.
   if (options.door) throw new ClientError("settings", "the option `door` no longer exists; rename it to `client`");
   const { client = new Client(), onError = console.error } = options;
@@ -91,11 +91,12 @@ export function gated(group, tools, options = {}) {
   // `ask` is the agent API's `call` or `resume`. A sub-agent has no tool to check on a call, so its job is withdrawn.
   async function outputOf(name, execute, call, ask, isNested) {
     const ended = AbortSignal.any([signal, call.abortSignal].filter(Boolean));
-    const run = (input, { constraints, signal }) =>
-      last(delegating(execute, input, { ...call, constraints, abortSignal: signal }));
+    const run = (input, { constraints, facts, signal }) =>
+      last(delegating(execute, input, { ...call, constraints, facts, abortSignal: signal }));
     let status;
     try {
-      status = await ask(execute && run, { waitSec, enforces: enforces[name], signal: ended });
+      const lookup = Object.hasOwn(lookups, name) ? lookups[name] : undefined;
+      status = await ask(execute && run, { waitSec, enforces: enforces[name], lookup, signal: ended });
       if (isNested && !status.done) status = await client.withdraw(status.job_id).catch(() => status);
     } catch (error) {
       if (ended.aborted) throw ended.reason;

@@ -1,6 +1,6 @@
 /** `JobStatus` in the agent API's OpenAPI document explains each state. */
 export type State =
-  | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
+  | "checking" | "paused" | "waiting" | "queued" | "ready" | "permitted" | "running" | "output_held"
   | "succeeded" | "failed" | "denied" | "expired" | "withdrawn" | "lapsed" | "unknown";
 
 /** The status of a job. For the model, use `textOf`. */
@@ -49,8 +49,33 @@ export interface Tool {
 /** Does the work. A person may have edited `payload`. `signal` aborts with the call, and at `max_runtime_sec`. */
 export type Run<Payload> = (
   payload: Payload,
-  permission: { constraints: Record<string, unknown>; signal: AbortSignal },
+  permission: { constraints: Record<string, unknown>; facts: Facts; signal: AbortSignal },
 ) => unknown;
+
+/**
+ * The facts from your application's lookup on which a job was granted. A fact is null if a person has approved the job
+ * although the lookup failed. Facts that a worker has looked up are never included.
+ */
+export type Facts = Record<string, number | boolean | string | null>;
+
+/** The job whose facts a lookup is asked for. */
+export interface LookupCall<Payload = any> {
+  jobId: string;
+  topic: string;
+  /** The arguments as JSON. The model has chosen them, and a reviewer may have edited them. */
+  payload: Payload;
+  onBehalfOf: string | null;
+  /** Whether `onBehalfOf` can be trusted. If not, the agent has only claimed that user. */
+  isUserAuthenticated: boolean;
+  /** Aborts with the call, and when the gate stops waiting for the answer. */
+  signal: AbortSignal;
+}
+
+/**
+ * Returns the facts that an action with `lookup_by: application` declares, and optionally `details` and `recipient`. If
+ * it throws, a person decides. It is called again after an approval, so every process that resumes calls needs it.
+ */
+export type Lookup<Payload = any> = (call: LookupCall<Payload>) => Record<string, unknown> | Promise<Record<string, unknown>>;
 
 export interface ResumeOptions {
   /** The topic that your function is for. A job of another topic is refused, with the code `id_reused`. */
@@ -59,6 +84,8 @@ export interface ResumeOptions {
   waitSec?: number;
   /** The constraints that your function keeps. With another one it does not run, and the job fails. */
   enforces?: readonly string[];
+  /** Looks up the facts of this call, instead of the function that `Client.lookup` has registered. */
+  lookup?: Lookup;
   /** Aborting it withdraws a job that has not started. */
   signal?: AbortSignal;
 }
@@ -121,6 +148,8 @@ export class ClientError extends Error {
 /** One agent's client. A denial is a status. Methods throw ClientError, or the reason of an aborted signal. */
 export class Client {
   constructor(options?: ClientOptions);
+  /** Register a lookup for a pattern of topics, in which `*` matches any characters. The first that matches answers. */
+  lookup<Payload = any>(topics: string, lookUp: Lookup<Payload>): void;
   /**
    * Submit a job, call `run` if it is permitted, and report what that returns or throws. Leave `run` out if a worker
    * runs the job. If the status is not `done`, give its `job_id` to `resume` later.

@@ -9,6 +9,8 @@ import { fromJson, restore, toJson } from "./values.js";
 
 const WAIT_SEC = 30;
 const POLL_SEC_MAX = 50;
+const CHECK_SEC_MAX = 660; // how long a call waits while its job is `checking`; a lookup or a scanner has up to 600 s
+const ERROR_CHARS_MAX = 1000;
 const ANSWER_SEC_MAX = 15; // how much longer than its `wait_sec` a request may take
 const IDLE_MS_MAX = 4000; // how long an unused connection is kept; the agent API closes its own later
 const PAUSE_SEC_MAX = 2;
@@ -45,6 +47,7 @@ export class Client {
   #headers;
   #retrySec;
   #traceparent;
+  #lookups = new Map();
 
   constructor({
     url = process.env.SLUICEGATE_URL,
@@ -67,8 +70,35 @@ export class Client {
     this.#traceparent = traceparent;
   }
 
+  lookup(topics, lookUp) {
+    this.#lookups.set(topics, lookUp);
+  }
+
+  #findLookup(topic, own) {
+    return own ?? [...this.#lookups].find(([pattern]) => matches(pattern, topic))?.[1];
+  }
+
+  // Only the reviewer reads an error, because it may quote a customer's record.
+  async #answerLookup({ job_id, lookup }, own, signal) {
+    const { lookup_id, topic, payload, on_behalf_of, is_user_authenticated, timeout_sec } = lookup;
+    const send = (answer) => this.#send("POST", pathOf(job_id, "/facts"), { lookup_id, ...answer }, { signal });
+    const fail = (error) => send({ error: String(error).slice(0, ERROR_CHARS_MAX) });
+    const lookUp = this.#findLookup(topic, own);
+    if (!lookUp) return fail(`the process that has resumed the job has no lookup for \`${topic}\`; register it there too`);
+    const call = { jobId: job_id, topic, payload, onBehalfOf: on_behalf_of, isUserAuthenticated: is_user_authenticated };
+    let facts;
+    try {
+      facts = await withTimeout(timeout_sec, signal, (signal) => Promise.race([whenAborted(signal), (async () => lookUp({ ...call, signal }))()]));
+    } catch (error) {
+      signal?.throwIfAborted();
+      return fail(error);
+    }
+    return send({ facts }).catch((error) => (BAD_ARGUMENT_CODES.includes(error.code) ? fail(error) : Promise.reject(error)));
+  }
+
   async call(topic, payload, run, { jobId, fields, ...options } = {}) {
-    const runJob = (id) => this.#runLifecycle(id, { ...fields, topic, payload, job_id: id }, run, options);
+    const offer = this.#findLookup(topic, options.lookup) && { can_look_up: true };
+    const runJob = (id) => this.#runLifecycle(id, { ...fields, ...offer, topic, payload, job_id: id }, run, options);
     const { correlation_id, session } = { ...conversations.getStore(), ...fields };
     if (jobId || !correlation_id) return runJob(jobId || crypto.randomUUID());
     // In a conversation, the agent API says whether this call joins an identical one.
@@ -108,10 +138,16 @@ export class Client {
     return this.#send("GET", "/v1/tools");
   }
 
-  async #runLifecycle(jobId, submission, run, { topic, waitSec = WAIT_SEC, enforces = [], signal }) {
+  async #runLifecycle(jobId, submission, run, { topic, waitSec = WAIT_SEC, enforces = [], lookup, signal }) {
     const claim = crypto.randomUUID();
     const deadline = nowSec() + waitSec;
     const remainingSec = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
+    // A check needs no person, so a call waits for it even without time left. The agent API holds each such request.
+    let checkedUntil;
+    const hasTime = ({ state }) => {
+      checkedUntil = state === "checking" ? (checkedUntil ?? nowSec() + CHECK_SEC_MAX) : undefined;
+      return checkedUntil ? nowSec() < checkedUntil : remainingSec() > 0;
+    };
     const key = JSON.stringify([this.#url, this.#headers.Authorization, jobId]);
     const own = { ...openCalls.get(key), ...(submission && { submission }) };
     // The log may hold only the hash of a large argument, so each request has the payload.
@@ -124,7 +160,10 @@ export class Client {
     try {
       const first = submission && { ...conversations.getStore(), ...submission, payload_types: types.length ? types : undefined };
       status = await start(submission ? "/v1/jobs" : pathOf(jobId, "/start"), first);
-      while (!status.done && status.state !== "permitted" && !status.user_question && remainingSec()) status = await start(pathOf(jobId, "/start"));
+      while (hasTime(status) && !status.done && status.state !== "permitted" && !status.user_question) {
+        if (status.lookup) await this.#answerLookup(status, lookup, signal);
+        status = await start(pathOf(jobId, "/start"));
+      }
       signal?.throwIfAborted();
     } catch (error) {
       if (signal?.aborted) await this.#cancel(jobId, claim, false);
@@ -137,7 +176,7 @@ export class Client {
     }
     try {
       const get = () => this.#send("GET", pathOf(jobId), { wait_sec: remainingSec() }, { signal });
-      while (own.outcome && !status.done && remainingSec()) status = await get();
+      while (own.outcome && !status.done && hasTime(status)) status = await get();
       // Only the answer to a report has the parts that are not in the log.
       const isReleased = status !== answer && ["passed", "redacted", "incomplete"].includes(status.review);
       if (own.outcome && isReleased) status = await this.#report(jobId, own.outcome);
@@ -219,6 +258,8 @@ export function messageOf(error) {
 }
 
 const nowSec = () => performance.now() / 1000;
+const matches = (pattern, topic) => new RegExp(`^${pattern.replace(/[^\w*]/g, "\\$&").replaceAll("*", ".*")}$`).test(topic);
+const whenAborted = (signal) => new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
 const foldersOf = ({ workspace, cwd, more_folders } = {}) =>
   [workspace, cwd, more_folders].every((value) => value === undefined) ? undefined : { workspace, cwd, more_folders };
@@ -265,9 +306,9 @@ async function withTimeout(sec, signal, work) {
   }
 }
 
-async function outcomeOf(run, { payload, payload_types, constraints }, submission, enforces, signal) {
+async function outcomeOf(run, { payload, payload_types, constraints, met_constraints, facts }, submission, enforces, signal) {
   const unenforced = Object.keys(constraints)
-    .filter((name) => !ENFORCED_BY_API.includes(name) && !enforces.includes(name))
+    .filter((name) => !ENFORCED_BY_API.includes(name) && !enforces.includes(name) && !met_constraints?.includes(name))
     .filter((name) => !(["read_only", "dry_run"].includes(name) && constraints[name] === false));
   const notRun = (type, reason) => interruption(type, `the call has not run: ${reason}`);
   if (unenforced.length) return notRun("ConstraintUnenforceable", `the tool does not enforce ${unenforced.join(", ")}`);
@@ -281,7 +322,7 @@ async function outcomeOf(run, { payload, payload_types, constraints }, submissio
     return notRun("BadPayload", `its arguments cannot be edited in this way, or made again: ${error.message}`);
   }
   try {
-    const work = (signal) => run(input, { constraints, signal });
+    const work = (signal) => run(input, { constraints, facts: facts ?? {}, signal });
     return outcome(await withTimeout(constraints.max_runtime_sec ?? Infinity, signal, work), { succeeded: true });
   } catch (error) {
     // By the type `Cancelled`, the agent API knows that the call may have taken effect.

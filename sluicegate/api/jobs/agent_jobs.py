@@ -57,11 +57,20 @@ from sluicegate.grants.decision import (
     judge_grant,
 )
 from sluicegate.grants.large_outputs import join_output
+from sluicegate.grants.lookups import Answer, open_question
 from sluicegate.grants.outcomes import ERROR_CHARS_MAX, check_output
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.end_users import EndUser, get_user
-from sluicegate.schemas.errors import BadInput, DamagedState, KeyErased, SealingError, SluicegateError, Unavailable
+from sluicegate.schemas.errors import (
+    BadInput,
+    BadPayload,
+    DamagedState,
+    KeyErased,
+    SealingError,
+    SluicegateError,
+    Unavailable,
+)
 from sluicegate.schemas.events import (
     ApiReview,
     Confirmation,
@@ -269,6 +278,37 @@ class AgentJobs:
         deadline = min(deadline, time.monotonic() + remaining_sec)
         return await self.wait_until(job_id, lambda job: job.model_until_ms is None, deadline)
 
+    async def wait_for_checks(self, job_id: str, deadline: float) -> TrackedJob:
+        """Wait while a job `is_being_checked`. Even a caller that does not wait for people wants that outcome."""
+        return await self.wait_until(job_id, lambda job: not job.is_being_checked, deadline)
+
+    async def open_lookup(self, job: TrackedJob) -> Start | Wait | Refuse:
+        """Check the question for a job's application as a worker would. A `Start` has the payload to look up."""
+        assert job.lookup is not None
+        (record, lookup), control = job.lookup, await self._backend.get_control()
+        gates = self._backend.gates
+        if fault := find_signature_fault(record, self.tenant, gates, control.members, control.renewals_ms):
+            return Refuse(*fault)
+        if (revoked := describe_revocation(lookup, control)) is not None:
+            return Refuse(REVOKED, revoked)
+        if (scope := control.find_pause(*get_grant_scope(lookup))) is not None:
+            return Wait(scope)
+        try:
+            return Start(await self.run_in_thread(open_question, lookup, self._keys), {})
+        except (BadPayload, KeyErased) as error:
+            return Refuse("lookup_unreadable", str(error))
+
+    async def answer_lookup(self, job: TrackedJob, answer: Answer) -> TrackedJob:
+        """Answer the question for a job's application, and wait until the gate has read the answer."""
+        assert job.lookup is not None
+        record, lookup = job.lookup
+        events = self._create_worker_events(AGENT_POOL)
+        output = await self.run_in_thread(events.build_lookup_answer, lookup, answer, record.headers)
+        await self.run_in_thread(self._backend.publisher.publish_all, [output])
+        return await self._wait_for_step(
+            job.job_id, lambda job: job.lookup is None or job.lookup.event.lookup_id != lookup.lookup_id, "the gate"
+        )
+
     @contextmanager
     def recording_faults(self) -> Iterator[None]:
         """Note the time if a service fails, or is so slow that the caller disconnects.
@@ -341,11 +381,12 @@ class AgentJobs:
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
         With the option ``is_reserved``, the caller may repeat a job with this id, but not create one. The options
-        ``terms_hash`` and ``conversation_id`` are as in `Intent`, and ``user`` is the job's `EndUser`.
+        ``terms_hash``, ``conversation_id`` and ``can_look_up`` are as in `Intent`, and ``user`` is its `EndUser`.
         Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         is_reserved = options.pop("is_reserved", False)
         terms_hash, conversation_id = options.pop("terms_hash", None), options.pop("conversation_id", None)
+        can_look_up = options.pop("can_look_up", False)
         user: EndUser = options.pop("user")
         options |= {
             "on_behalf_of": user.id,
@@ -356,7 +397,7 @@ class AgentJobs:
         intent = await self.run_in_thread(
             build_intent, *agent_args, topic, payload, job_id=job_id, now_ms=wall_clock.now_ms(), **options
         )
-        intent.user_source = user.source
+        intent.user_source, intent.can_look_up = user.source, can_look_up
 
         def is_accepted(job: TrackedJob) -> bool:
             return job.job_hash == intent.job_hash and job.user == user
@@ -433,7 +474,7 @@ class AgentJobs:
 
         def is_available(job: TrackedJob) -> bool:
             is_taken = job.state == "running" and job.runner == runner and job.grant is not None
-            return (job.state == "ready" or is_taken) and not job.closed
+            return (job.state == "ready" or is_taken) and not job.closed and not job.awaits_scanners
 
         # A decision and its grant are in two topics: an allowed job is `queued` for a moment.
         await self.wait_until(
@@ -442,7 +483,7 @@ class AgentJobs:
         await self._require_call(self.get_job(job_id), call)
         while True:
             job = await self.wait_until(
-                job_id, lambda job: job.has_ended or job.asks_user or is_available(job), deadline
+                job_id, lambda job: job.has_ended or job.asks_user or job.lookup or is_available(job), deadline
             )
             if not is_available(job):
                 break
@@ -594,7 +635,7 @@ class AgentJobs:
     async def withdraw(self, job_id: str) -> TrackedJob:
         """End a job that has not started. One that has ended stays as it is. Raises Declined if it is too late."""
         job = await self.require_job(job_id, withdraws_unknown=True)
-        open_states = ("paused", "waiting")
+        open_states = ("checking", "paused", "waiting")
         event = self._build_withdrawal(job_id)
         record_id = derive_id("withdrawal", self.agent_id, job_id)
         while job.state in open_states or (job.by_agent and job.state in ("queued", "ready")):
@@ -713,7 +754,7 @@ class AgentJobs:
 
         def has_changed(current: TrackedJob) -> bool:
             if job.runner is not None:  # a report; its deadline may pass while it is in flight
-                return current.succeeded is not None
+                return current.succeeded is not None or current.awaits_scanners
             return (current.state, current.grant) != (job.state, job.grant)
 
         return await self._wait_for_step(job.job_id, has_changed, "outputs")

@@ -1,7 +1,7 @@
 """Fill the index of one partition from the log.
 
-Decisions, results and the grants of jobs that agents run themselves are keyed by agent, so one partition has all those
-of an agent.
+Decisions, results, the grants of jobs that agents run themselves, and the lookups for their applications are keyed by
+agent, so one partition has all those of an agent.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from sluicegate.schemas.events import (
     DeliveryRecorded,
     Event,
     Grant,
+    Lookup,
     NotWithdrawn,
     Refused,
     Repeated,
@@ -95,7 +96,8 @@ class IndexFeed:
         entries, replies, changed = [], {}, set()
         for event, record in events:
             agent_id, job_id = getattr(event, "agent_id", None), getattr(event, "job_id", None)
-            if not agent_id or not job_id or isinstance(event, (AttemptOpened, AttemptRenewed)):
+            is_heartbeat = isinstance(event, AttemptRenewed) and not event.awaits_scanners
+            if not agent_id or not job_id or is_heartbeat or isinstance(event, AttemptOpened):
                 continue
             if choose_partition(agent_id.encode(), self._partitions) != self.partition:
                 continue
@@ -104,7 +106,7 @@ class IndexFeed:
                 is_undecided = isinstance(event, Repeated) and event.decision is None  # its caller keeps waiting
                 if event.cause.topic == INTENTS and not is_undecided:
                     replies[event.cause.partition, event.cause.offset] = event
-            elif isinstance(event, (SubmissionEvent, Grant, DeliveryRecorded, UserRequestRecorded)):
+            elif isinstance(event, (SubmissionEvent, Grant, Lookup, DeliveryRecorded, UserRequestRecorded)):
                 entries.append((agent_id, job_id, Entry(record, event)))
         if events or time.monotonic() > self._stored_at + MEASURE_SEC:
             behind = [place for place, end in self._ends.items() if offsets[place] < end]

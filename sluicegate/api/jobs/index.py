@@ -18,7 +18,7 @@ from sluicegate.api.jobs.job import Entry
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.end_users import get_user
 from sluicegate.schemas.errors import DamagedState
-from sluicegate.schemas.events import AttemptStarted, Decision, Held, UserRequestRecorded
+from sluicegate.schemas.events import AttemptStarted, Decision, Held, LookupAwaited, UserRequestRecorded
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.topics import DECISIONS
 from sluicegate.streams.keys.identity import STALE_AFTER_MS
@@ -109,7 +109,7 @@ class JobIndex(SqliteStore):
                     db.execute("DELETE FROM entries WHERE agent = ? AND job = ? AND submission = 0", (agent, job))
                     ends = True
                 conversation = None
-                if isinstance(event, (Decision, Held)) and event.correlation_id is not None:
+                if isinstance(event, (Decision, Held, LookupAwaited)) and event.correlation_id is not None:
                     conversation = name_in_index(get_user(event).token_user, event.correlation_id)
                 row = (*row_key, record.timestamp_ms, ends, runner, conversation, encode_row(record))
                 db.execute("INSERT OR IGNORE INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)", row)

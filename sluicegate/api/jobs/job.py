@@ -14,7 +14,7 @@ that: for example, a job does not count as ended until its result has been read 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from sluicegate.api.jobs.large_jobs import LARGE_BYTES
@@ -24,11 +24,14 @@ from sluicegate.schemas.events import (
     LATE_REPORT_MS_MAX,
     AttemptEnded,
     AttemptLost,
+    AttemptRenewed,
     Closed,
     ConfirmationAnswer,
     DeliveryRecorded,
     Event,
     Grant,
+    Lookup,
+    LookupAwaited,
     Quarantined,
     ReadingEvent,
     Result,
@@ -37,7 +40,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import AGENT_POOL, GRANT_WITHDRAWN_DETAIL, WORKFLOW_POOL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Record
-from sluicegate.streams.views.jobs import OUTCOMES, JobState, get_runner_at_grant
+from sluicegate.streams.views.jobs import OUTCOMES, JobState, JobView, get_runner_at_grant
 
 
 class Entry(NamedTuple):
@@ -45,6 +48,13 @@ class Entry(NamedTuple):
 
     record: Record
     event: Event
+
+
+class OpenLookup(NamedTuple):
+    """A question of the gate for the agent's application, and its record."""
+
+    record: Record
+    event: Lookup
 
 
 def derive_runner_id(claim: str) -> str:
@@ -64,6 +74,8 @@ class TrackedJob:
         terms_hash: As in the job's `Intent`.
         is_foreign: Whether this empty job stands in for one that the caller's token does not reach.
         grant: The grant of the current attempt, if the agent runs the job itself.
+        lookup: The question that the agent's application must answer now, with its record; None if there is none.
+        awaits_scanners: Whether the job's output has arrived, and scanners are still reading it.
         runner: Who has started the current attempt, if anybody has.
         succeeded: What the job's report said. None without a report.
         is_delivered: What the log says about the delivery of the result; None if it says nothing.
@@ -104,6 +116,11 @@ class TrackedJob:
             is_about_job = isinstance(event, (Grant, SubmissionEvent, DeliveryRecorded))
             if is_about_job and getattr(event, "submission_seq", None) == view.submission_seq:
                 self._apply(record, event, view.attempt)
+        self.lookup = _find_open_lookup(entries, view) if self.state == "checking" else None
+        self.awaits_scanners = self.state == "running" and any(
+            isinstance(event, AttemptRenewed) and event.awaits_scanners and event.seq == view.review_seq
+            for _, event in entries
+        )
 
     def _apply(self, record: Record, event: Event, attempt: int) -> None:
         if isinstance(event, (ReadingEvent, Grant, Closed)):
@@ -129,6 +146,11 @@ class TrackedJob:
     def has_ended(self) -> bool:
         """Whether the job has an outcome, and its result, if there is one, has been read."""
         return self.state in OUTCOMES
+
+    @property
+    def is_being_checked(self) -> bool:
+        """Whether the job waits for a check that needs neither a person nor the caller, and so ends by itself."""
+        return (self.state == "checking" and self.lookup is None) or self.awaits_scanners
 
     @property
     def is_denied_by_person(self) -> bool:
@@ -167,8 +189,8 @@ class TrackedJob:
 
     @property
     def topic(self) -> str | None:
-        """The job's topic; None until the job is judged."""
-        named = self.grant or self.decision
+        """The job's topic; None until the job is judged, or its application is asked for facts."""
+        named = self.grant or self.decision or (None if self.lookup is None else self.lookup.event)
         return None if named is None else named.topic
 
     @property
@@ -199,7 +221,17 @@ class TrackedJob:
     def accepts_report(self, now_ms: int) -> bool:
         """Whether `outputs` would review a report now: the job is running, or recently timed out without a report."""
         is_late = self.succeeded is None and now_ms < self._overdue_at_ms + LATE_REPORT_MS_MAX
-        return self.state == "running" or is_late
+        return (self.state == "running" or is_late) and not self.awaits_scanners
+
+
+def _find_open_lookup(entries: Sequence[Entry], view: JobView) -> OpenLookup | None:
+    """Return the question for the application that the gate's last event waits for, if both have been read."""
+    waits = (event for _, event in entries if isinstance(event, LookupAwaited) and event.seq == view.gate_seq)
+    lookup_ids = next((event.lookup_ids for event in waits), [])
+    for record, event in entries:
+        if isinstance(event, Lookup) and event.lookup_id in lookup_ids and event.timeout_ms:
+            return OpenLookup(record, event)
+    return None
 
 
 def _is_overdue(event: Event) -> bool:

@@ -201,7 +201,7 @@ def status(
             pending = client.resume(handle)
         with out.show_status("waiting for the result"):
             pending.result(wait)
-        if pending.state in ("submitted", "waiting", "paused"):
+        if pending.state in ("submitted", "checking", "waiting", "paused"):
             _warn_if_records_lost(out, settings, handle)
         if pending.state == "submitted":
             _report_unknown_job(out, pending.handle)

@@ -35,6 +35,7 @@ from sluicegate.schemas.events import (
     Granted,
     Held,
     JobOutcome,
+    LookupAwaited,
     NotWithdrawn,
     Questioned,
     ReadingEvent,
@@ -271,6 +272,8 @@ class Submission:
                 self.decision = _pick_later(self.decision, event)
                 self.job_hash = event.submitted_hash or event.job_hash
             case Held() if event.cause.topic == INTENTS or not self.job_hash:
+                self.job_hash = event.job_hash
+            case LookupAwaited():
                 self.job_hash = event.job_hash
             case Granted():
                 self.granted_seq = max(self.granted_seq, event.seq)

@@ -55,9 +55,9 @@ NOT_ACCEPTED: Final = "This call has not run: the approval service did not accep
 BAD_ARGUMENTS: Final = "This call has not run, because of its arguments: "
 REMEMBER_ADVICE: Final = "After a yes, `sluicegate permits list` or the page Permits may offer to remember it."
 UNUSABLE_EDIT: Final = "This call has not run: a reviewer has changed it in a way that this tool cannot carry out."
-UNDECIDED: Final = ("waiting", "paused", "queued")
+UNDECIDED: Final = ("checking", "waiting", "paused", "queued")
 MODEL_WAIT_SEC_MAX: Final = 50.0
-"""How long a hook waits for a model before its user's prompt, whatever `--wait` is. Its script gives up after 59 s."""
+"""How long a hook waits for a model, a lookup or a scanner, whatever `--wait` is. Its script gives up after 59 s."""
 _BAD_ARGUMENT_CODES: Final = ("unfit_payload", "not_json", "too_large")
 _TOOL_ERROR: Final = "ToolError"
 _ID: Final = re.compile(r"[!-~]{1,150}")
@@ -159,7 +159,8 @@ async def decide_call(ctx: RequestContext, call: HookCall) -> tuple[CallAnswer, 
     if status.state != "permitted":
         for_user = f"job `{status.job_id}` has started before" if status.state == "unknown" else None
         return CallAnswer(status.message, for_user), status
-    if names := ", ".join(find_unenforced(status.constraints, options.enforces.split())):
+    enforced = [*options.enforces.split(), *(status.met_constraints or ())]
+    if names := ", ".join(find_unenforced(status.constraints, enforced)):
         reason = f"the call has not run: {call.program} does not enforce {names}"
         await report_failure(ctx, status.job_id, reason, "ConstraintUnenforceable", interrupted=True)
         return CallAnswer(NOT_ACCEPTED, f"{reason}; see `sluicegate hooks install --help`"), status
@@ -224,12 +225,16 @@ async def _request_permission(ctx: RequestContext, call: HookCall, payload: Logg
 
 async def _wait_for_decision(ctx: RequestContext, job_id: str, deadline: float, *, can_prompt: bool) -> TrackedJob:
     job = await ctx.jobs.wait_until(job_id, lambda job: job.asks_user or job.state not in UNDECIDED, deadline)
+    if job.is_being_checked:
+        job = await ctx.jobs.wait_for_checks(job_id, ctx.started_at + MODEL_WAIT_SEC_MAX)
     if can_prompt and job.model_until_ms is not None:
         job = await ctx.jobs.wait_for_model(job_id, job.model_until_ms, ctx.started_at + MODEL_WAIT_SEC_MAX)
     if not job.asks_user:
         return job
     # After its prompt, the program runs the call without another hook, so it needs the grant now.
     job = await ctx.jobs.confirm(job_id, "prompted" if can_prompt else "nobody")
+    if job.is_being_checked:  # after a confirmation, the facts are looked up again
+        job = await ctx.jobs.wait_for_checks(job_id, ctx.started_at + MODEL_WAIT_SEC_MAX)
     until = deadline if job.state != "queued" else max(deadline, time.monotonic() + INDEX_LAG_SEC_MAX)
     return await ctx.jobs.wait_until(job_id, lambda job: job.state not in UNDECIDED, until)
 
@@ -250,7 +255,7 @@ async def await_started_job(
 
 async def report(ctx: RequestContext, job_id: str, outcome: Report) -> JobStatus:
     """Report the outcome of a job. One hook may report several, and the program keeps an output that passes review."""
-    job_ctx = replace(ctx, job_id=job_id, agent_has_copy=True)
+    job_ctx = replace(ctx, job_id=job_id, agent_has_copy=True, check_sec=MODEL_WAIT_SEC_MAX)
     status = await report_output(job_ctx, outcome)
     ctx.logged_bytes = (ctx.logged_bytes or 0) + (job_ctx.logged_bytes or 0)
     return status

@@ -125,7 +125,7 @@ def _apply(db: Connection, event: SubmissionEvent) -> int:
     key = (event.job_id, event.agent_id, event.submission_seq)
     row = db.execute("SELECT id, view FROM jobs WHERE (job_id, agent, submission_seq) = (?, ?, ?)", key).fetchone()
     view = apply(JobView() if row is None else get_decoder(JobView).decode(row[1]), event)
-    stored = (msgspec.msgpack.encode(view), view.state)
+    stored = (msgspec.msgpack.encode(view), "paused" if view.state == "checking" else view.state)  # both are "On hold"
     if row is not None:
         db.execute("UPDATE jobs SET view = ?, outcome = ? WHERE id = ?", (*stored, row[0]))
         return int(row[0])

@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import inspect
-import json
-from datetime import date
-from decimal import Decimal
 from typing import Any
 
+from sluicegate.schemas.plain_json import to_plain_json
 from sluicegate.worker.handler.call import Call, Handler
 
 
@@ -25,12 +23,4 @@ class AnswerFunction:
             import asyncio  # lazy, as imports slow each fork
 
             value = asyncio.run(value)
-        return json.loads(json.dumps(value, default=_convert))
-
-
-def _convert(value: Any) -> Any:
-    if isinstance(value, Decimal):
-        return float(value)
-    if isinstance(value, date):
-        return value.isoformat()
-    raise TypeError(f"a `{type(value).__name__}` is not JSON; return dictionaries, lists, strings, numbers or booleans")
+        return to_plain_json(value)

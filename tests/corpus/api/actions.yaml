@@ -40,3 +40,19 @@ actions:
     run_by: agent
     effects: { path: write_path }
     workspace: adapter
+  - topics: ["job.own.*", "job.checked.*"]
+    run_by: agent
+  - topics: ["job.own.refund", "job.remote.refund", "job.hooked.refund"]
+    lookup: { amount_usd: number, tier: text }
+    lookup_by: application
+  - topics: ["job.checked.refund", "job.hooked.checked"]
+    lookup: { amount_usd: number, tier: text }
+  - topics: ["job.checked.mail"]
+    outbound: [body]
+    scanners: [rivals]
+  - topics: ["job.checked.search"]
+    result_scanners: [rivals]
+    customer_keys: [account]
+    lookup: { customer: text }
+  - topics: ["job.checked.slow"]
+    result_scanners: [{ name: rivals, pool: absent, timeout_sec: 10 }]  # longer than one request waits

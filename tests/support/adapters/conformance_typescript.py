@@ -30,7 +30,7 @@ def make_project(folder: Path) -> None:
     subprocess.run(install, cwd=folder, check=True, timeout=120)
     for name in ("ai", "zod"):
         (folder / "node_modules" / name).symlink_to(NODE_MODULES / name)
-    for name in ("yours.ts", "agent.js", "conformance.js", "delegation.js", "lifecycle.js"):
+    for name in ("yours.ts", "agent.js", "conformance.js", "delegation.js", "lifecycle.js", "lookups.js"):
         shutil.copy(ROOT / "tests" / "node" / name, folder)
     options = {"strict": True, "module": "nodenext", "target": "es2022", "skipLibCheck": True}
     (folder / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))
@@ -38,7 +38,7 @@ def make_project(folder: Path) -> None:
 
 
 @cache
-def _make_shared_project() -> TemporaryDirectory[str]:
+def make_shared_project() -> TemporaryDirectory[str]:
     """Install and compile only once in each test process. The folder is deleted when the process exits."""
     folder = TemporaryDirectory()
     make_project(Path(folder.name))
@@ -46,7 +46,7 @@ def _make_shared_project() -> TemporaryDirectory[str]:
 
 
 def run(calls: list[Call], gate: Gate | None, folder: Path) -> list[CallResult]:
-    shutil.copytree(_make_shared_project().name, folder, symlinks=True, dirs_exist_ok=True)
+    shutil.copytree(make_shared_project().name, folder, symlinks=True, dirs_exist_ok=True)
     script = {"calls": [call._asdict() for call in calls], "gate": gate and gate._asdict()}
     text = json.dumps(script, default=lambda content: base64.b64encode(content).decode())
     text = re.sub(r'(?<=": )NaN\b', '"not a number"', text)

@@ -43,6 +43,7 @@ class LangChainRun(Run):
 
     def go(self, wait_sec: float = 10) -> str | None:
         gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
+        self.add_lookup(gate)
         saver, parked = self.saved or (InMemorySaver(), None)
         agent: Any = create_agent(self.model(), [self.tool], middleware=[gate], checkpointer=saver)
         command = gate.resume(parked, wait_sec=wait_sec) if parked else {"messages": "go"}

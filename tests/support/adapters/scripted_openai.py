@@ -68,6 +68,7 @@ class OpenAIRun(Run):
 
     def parts(self) -> tuple[Sluicegate, Agent[Any], Any]:
         gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
+        self.add_lookup(gate)
         given: Any = self.tool
         tool = given if isinstance(given, FunctionTool) else function_tool(given)
         agent = gate.gated(Agent[Any]("helper", model=self.model(), tools=[tool]))

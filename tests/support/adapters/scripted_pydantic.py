@@ -27,6 +27,7 @@ class PydanticRun(Run):
 
     def go(self, wait_sec: float = 10) -> str | None:
         gate = Sluicegate("none", topics={"pay": self.topic}, **self.options)
+        self.add_lookup(gate)
         agent: Any = Agent(
             self.model(), tools=[self.tool], capabilities=[gate], output_type=[str, DeferredToolRequests]
         )

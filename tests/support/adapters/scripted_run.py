@@ -7,6 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from sluicegate.adapters import Client, gated
+from sluicegate.adapters.tools import ToolGate
 
 
 class Run(ABC):
@@ -20,6 +21,12 @@ class Run(ABC):
     ) -> None:
         self.topic, self.tool, self.arguments, self.turns, self.options = topic, tool, arguments, turns, options
         self.saved: Any = None
+        self.lookup: Callable[..., Any] | None = None
+        """The application's lookup for the tool, if it has one."""
+
+    def add_lookup(self, gate: ToolGate[Any, Any]) -> None:
+        if self.lookup is not None:
+            gate.lookup("pay")(self.lookup)
 
     @abstractmethod
     def go(self, wait_sec: float = 10) -> str | None:
@@ -35,6 +42,8 @@ class FunctionRun(Run):
 
     def go(self, wait_sec: float = 10) -> str | None:
         function = gated(self.topic, wait_sec=0, enforces=self.options.get("enforces", {}).get("pay", ()))(self.tool)
+        if self.lookup is not None:
+            function.lookup(self.lookup)
         job: Any
         for _ in range(self.turns):
             if self.saved:
