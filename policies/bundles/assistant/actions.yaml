@@ -10,6 +10,7 @@ actions:
       bcc: { kind: email, optional: true }
       subject: links
       body: links
+    outbound: [subject, body]   # reviewed for secrets and personal data before the mail is sent
     effects:
       "attachments[*].file_path": { kind: read_path, optional: true }  # a private key is no attachment
     known_targets: [colleagues, sites]
@@ -26,6 +27,7 @@ actions:
   - topics: [job.assistant.send_direct_message, job.assistant.send_channel_message]
     risk_tags: [send]
     targets: { body: links }
+    outbound: [body]
     known_targets: [sites]
   - topics: [job.assistant.invite_user_to_slack]
     risk_tags: [send]

@@ -24,6 +24,12 @@ class Grants:
     def poll(self, _: float) -> None:
         pass
 
+    def take_questions(self) -> list[Any]:
+        return []
+
+    def list_passed(self) -> list[WaitingGrant]:
+        return []
+
     def list_withdrawn(self) -> set[str]:
         return set()
 
