@@ -91,6 +91,7 @@ def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     attempt.phase = "held"
     untrack_lease(ctx, event.job_id)
     ctx.put(entry_name(event.job_id), attempt)
+    ctx.note(TIMER, "the output waits for its scanners", event.job_id, event.agent_id)
     ctx.journal(  # the agent API waits for a sign that its report has arrived
         AttemptRenewed,
         **get_attempt_ids(event, attempt),

@@ -213,7 +213,7 @@ def test_a_hook_waits_for_a_worker_and_cannot_answer_itself(api_tenant: ApiTenan
 
     def call(tool: str) -> str:
         event = {"session_id": order, "cwd": "/p", "tool_name": f"mcp__hooked__{tool}", "tool_use_id": new_id()}
-        body = event | {"tool_input": {"order": order, "amount": 20}}
+        body = event | {"hook_event_name": "PreToolUse", "tool_input": {"order": order, "amount": 20}}
         return json.dumps(send_event(api_tenant, "codex", "PreToolUse", body))
 
     assert "deny" not in call("checked")

@@ -218,3 +218,12 @@ def test_a_suggestion_judges_past_jobs_on_their_answers() -> None:
     assert [find_outcome(policy, job).runs for job in jobs] == [True, False, False]
     (suggestion,) = suggest_changes(bundle, [build_job(number, amount_usd=120) for number in range(80)]).suggestions
     assert [case["expect"]["decision"] for case in suggestion.cases] == ["ALLOW", "REQUIRE_APPROVAL"]
+
+
+@pytest.mark.parametrize("lookup_by", ["application", "default"])
+def test_a_workflows_step_cannot_ask_an_application(workspace: PolicyWorkspace, lookup_by: str) -> None:
+    """Every run would wait for a person there."""
+    flow = {"name": "refund", "trigger": "refund.wanted", "steps": {"pay": {"type": "action", "topic": REFUND}}}
+    answer, _ = write(workspace, to_texts(refund={"lookup_by": lookup_by}, flow=flow)).json("check", "p")
+    warnings = [fault for fault in answer["faults"] if "a workflow has no application" in fault["message"]]
+    assert len(warnings) == (lookup_by == "application")

@@ -16,6 +16,7 @@ from sluicegate.processors.verify.wording import iter_texts
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.lookup_answers import open_texts
 from sluicegate.streams.contract.topics import TOPICS
+from sluicegate.testing import Gate
 from sluicegate.worker.handlers import Handlers
 from tests.support.worlds.finance_world import contract
 from tests.support.worlds.lookup_world import GOOD, MAIL_ACTION, REFUND, REFUND_ACTION, RULES, LookupWorld, rule
@@ -467,3 +468,43 @@ def test_policy_impact_uses_the_recorded_answers(world: LookupWorld) -> None:
     assert (report.intents, report.tightened, report.skipped) == (2, {"rules/gold": 1}, {})
     world.change(actions={"actions": [REFUND_ACTION | {"lookup": {**REFUND_ACTION["lookup"], "is_gift": "boolean"}}]})
     assert compute_log_impact(records, CODEC, world.policy, keys=world.keys).skipped == {NOT_LOOKED_UP: 2}
+
+
+def test_a_job_without_an_application_waits_for_no_answer(tmp_path: Path) -> None:
+    """Its scanner may take 30 s, but the job goes on as soon as that has answered."""
+    by_application = {"lookup": {"is_vip": "boolean"}, "lookup_by": "application"}
+    world = LookupWorld(tmp_path, refund={"lookup_by": "application"}, mail=by_application | {"scanners": ["rivals"]})
+    world.answer(mail := world.mail("Hello"), [], "rivals")
+    assert "lookup-failed" in world.rule_ids(mail)
+    refund = world.refund(None)
+    world.advance_ms(1_000)
+    world.decide(refund, "approve", "carl")
+    world.advance_ms(1_000)
+    assert len(world.grants(refund)) == 1
+    world.check_evidence()
+
+
+def test_an_application_may_answer_late_after_an_approval(tmp_path: Path) -> None:
+    """Its run may be parked. A repeated intent learns that the job is being checked, and not that it is paused."""
+    world = LookupWorld(tmp_path, refund={"lookup_by": "application", "run_by": "agent"})
+    job = world.refund(OLD, can_look_up=True)
+    world.decide(job, "approve", "carl")
+    world.advance(600)
+    world.submit(job, REFUND, b'{"order": "o-0"}', confidence=1.0, can_look_up=True)
+    assert world.last("job.decisions", ev.Repeated).state == "checking"
+    world.answer(job, OLD)
+    assert {fact.source for fact in world.grants(job, "agent-itself")[0].facts} == {"application"}
+    world.check_evidence()
+
+
+def test_the_kit_answers_for_an_application() -> None:
+    """The handler stands in for the application's tool, and gets its facts."""
+    actions = "actions: [{topics: [job.pay], run_by: agent, lookup: {tier: text}, lookup_by: application}]"
+    rules = "rules: [{match: {topics: [job.pay], tier: {one_of: [basic]}}, decision: allow}]"
+    gate = Gate({"actions.yaml": actions, "rules.yaml": rules}, agents=["bot"], reviewers=["ken"])
+    gate.handles("job.pay")(lambda call: call.facts)
+    job = gate.submit("job.pay", {})
+    gate.advance(seconds=5)
+    assert job.state == "checking"
+    gate.lookup("job.pay")(lambda _: {"tier": "basic"})
+    assert job.result == {"tier": "basic"}
