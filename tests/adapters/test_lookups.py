@@ -103,10 +103,13 @@ def test_both_clients_take_plain_and_async_lookups(api_tenant: ApiTenant, api: C
         users.append((call.on_behalf_of, call.is_user_authenticated))
         return look_up(call)
 
+    async def read_tier(_: Any) -> Any:
+        return facts()["tier"]
+
     async def call_async(function: Any) -> Any:
         async with AsyncClient(api_tenant.url, api_tenant.token) as client:
             client.lookup("job.own.*")(function)
-            return await client.call(OWN, {"amount": 20}, lambda _: asyncio.sleep(0, facts()["tier"]), wait_sec=0)
+            return await client.call(OWN, {"amount": 20}, read_tier, wait_sec=0)
 
     api.lookup(OWN)(look_up_async)
     status = api.call(OWN, {"amount": 20}, lambda _: "paid", wait_sec=0, on_behalf_of="ann")
