@@ -144,9 +144,9 @@ def facts() -> dict[str, Any]:
         refunded: dict[str, int] = {}
 
         @gated("job.shop.refund")
-        def refund(order: str) -> None:
-            if refunded.get(order, 0) != facts()["refunded_usd"]:
-                raise ValueError("the order has changed since the decision")
+        def refund(order: str) -> str:
+            is_unchanged = refunded.get(order, 0) == facts()["refunded_usd"]
+            return "paid" if is_unchanged else "the order has changed since the decision"
         ```
     """
     return _PERMISSION.get().facts or {}
