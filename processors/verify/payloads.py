@@ -305,7 +305,8 @@ class Replayer:
         if not any(isinstance(event, Noted) and event.kind == scans.TIMER for _, event in group):
             return None
         self._build_index()
-        return self._scanned.get((output.agent_id, output.job_id, output.output_hash or ""))
+        scanned: Sealed | None = self._scanned.get((output.agent_id, output.job_id, output.output_hash))
+        return scanned
 
     def _seal_as_worker(self, output: Output, released: Sealed) -> Sealed:
         """Return the envelope that the worker has made of a released output, or ``released`` if a key is missing."""
