@@ -39,7 +39,7 @@ def test_a_page_shows_what_its_examples_print(page: str, tmp_path: Path) -> None
 def test_the_five_patterns_of_the_readme_are_one_valid_policy(tmp_path: Path) -> None:
     """They only need the files that say which agents, people and actions there are."""
     list(run_page(ROOT / "README.md", tmp_path))
-    assert len({*tmp_path.glob("*.yaml")} - {tmp_path / "probes.yaml"}) == 5
+    assert len({*tmp_path.glob("*.yaml")} - {tmp_path / "probes.yaml", tmp_path / "actions.yaml"}) == 5
     for name in ("agents.yaml", "reviewers.yaml", "actions.yaml"):
         shutil.copy(ROOT / "policies/bundles/demo" / name, tmp_path)
     assert run(["policy", "check", str(tmp_path)]) == 0
