@@ -136,7 +136,7 @@ _ESCAPE: Final = re.compile(
 """Matches one escape, or a whole surrogate pair. Group 1 is set only for a surrogate without its other half."""
 
 
-def _is_deep(content: bytes) -> bool:
+def is_deep(content: bytes) -> bool:
     """Return whether the brackets nest deeper than allowed; checked first, because a parser could run out of stack."""
     if content.count(b"{") + content.count(b"[") < DEPTH_MAX:
         return False
@@ -165,7 +165,7 @@ def parse_strict(content: bytes, *, takes_any_value: bool = False) -> Any:
         text = content.decode("utf-8")
     except UnicodeDecodeError:
         raise BadPayload("not UTF-8; send one JSON value in UTF-8") from None
-    if _is_deep(content):
+    if is_deep(content):
         raise BadPayload(f"nested deeper than {DEPTH_MAX} levels; flatten it")
     if not takes_any_value and b"\\u" in content and any(match.group(1) for match in _ESCAPE.finditer(content)):
         raise BadPayload("the text has half a surrogate pair, which is not valid Unicode; send whole characters")

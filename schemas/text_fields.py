@@ -61,6 +61,15 @@ def collect_texts(fields: Iterable[Field]) -> dict[str, str]:
     return {name: text.value for name, text in locate_texts(fields).items()}
 
 
+def collect_keys(fields: Iterable[Field]) -> dict[str, str]:
+    """Return every key in these fields that may itself be data, by the name of its value's place and `:key`."""
+    return {
+        f"{name.removeprefix('.')}:key": key
+        for field in fields
+        for name, key in _iter_keys(field.name_inner(), field.value)
+    }
+
+
 def locate_texts(fields: Iterable[Field]) -> dict[str, Field]:
     """As `collect_texts`, with the steps that lead to each string. A document that is one string has the name `$`."""
     found = (pair for field in fields for pair in _iter_texts(field.name_inner(), field))
@@ -96,3 +105,13 @@ def _iter_texts(name: str, field: Field) -> Iterator[tuple[str, Field]]:
         steps: Iterable[Any] = value if isinstance(value, dict) else range(len(value))
         for position, step in enumerate(steps):
             yield from _iter_texts(name + _name_step(step, position), Field((*field.steps, step), value[step]))
+
+
+def _iter_keys(name: str, value: Any) -> Iterator[tuple[str, str]]:
+    if isinstance(value, dict | list):
+        steps: Iterable[Any] = value if isinstance(value, dict) else range(len(value))
+        for position, step in enumerate(steps):
+            inner_name = name + _name_step(step, position)
+            if isinstance(step, str) and not FIELD_NAME.fullmatch(step):
+                yield inner_name, step
+            yield from _iter_keys(inner_name, value[step])

@@ -148,6 +148,7 @@ class RunOutput(WorkerEvent, kw_only=True):
     interrupted: Interrupted = False
     reviewed_as: Annotated[str | None, "job topic of the action that has produced the result; its rule applies"] = None
     queue: Annotated[str | None, "the queue that the rules of that action ask, if any"] = None
+    step_topics: Annotated[list[str], "job topics of all actions that have a result; their scanners read it too"] = []
     ancestors: Annotated[list[Ancestor], "only without a job: who has started the run, and the agents before"] = []
 
 

@@ -14,15 +14,20 @@ could read anything by naming nobody.
 from __future__ import annotations
 
 import hmac
+import json
+import re
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from sluicegate.policies.parsing.json_paths import JsonPath, normalize_key
 from sluicegate.policies.parsing.work import spend, spend_on_json
-from sluicegate.schemas.errors import BadPayload
-from sluicegate.schemas.payload import parse_strict
+from sluicegate.schemas.payload import is_deep
 
 FOREIGN_CUSTOMER: Final = "foreign_customer"
+FAILURES_MAX: Final = 200
+"""How many places in one string may look like JSON without being JSON. Each can cost a pass over the string."""
+_JSON_START: Final = re.compile(r'\{\s*"|"(?=[\[{](?:[\s\[{]|\\[nrt]){0,99}\\")')
+"""The start of an object, or of a string that has one."""
 _Keys = tuple[str, ...]
 
 
@@ -59,7 +64,7 @@ def find_foreign_records(document: Any, keys: Sequence[str], customer: Customer)
 
 def _walk(value: Any, path: JsonPath, keys: Sequence[_Keys], customer: Customer) -> Iterator[JsonPath]:
     if isinstance(value, str):
-        if any(True for _ in _walk(_parse_embedded(value), (), keys, customer)):
+        if any(any(True for _ in _walk(inner, (), keys, customer)) for inner in _iter_embedded(value, keys)):
             yield path
     elif isinstance(value, dict) and not all(customer.is_named_by(one) for key in keys for one in _read(value, key)):
         yield path
@@ -74,17 +79,43 @@ def _read(value: Any, key: _Keys) -> Iterator[Any]:
             yield value
     elif isinstance(value, dict):
         for name, inner in value.items():
+            parts = tuple(map(normalize_key, name.split(".")))  # a flattened record has the key `customer.id`
             if normalize_key(name) == key[0]:
                 yield from _read(inner, key[1:])
+            elif parts == key[: len(parts)]:
+                yield from _read(inner, key[len(parts) :])
+    elif isinstance(value, list | str):
+        for inner in value if isinstance(value, list) else _iter_embedded(value, [key]):
+            yield from _read(inner, key)
 
 
-def _parse_embedded(text: str) -> Any:
-    """Return the object or the list in a string, because MCP tools and many others return their JSON as text."""
-    if text.lstrip()[:1] not in ("{", "["):
-        return None
-    content = text.encode(errors="replace")
+def _iter_embedded(text: str, keys: Sequence[_Keys]) -> Iterator[Any]:
+    """Yield the JSON values in a string, because MCP tools and many others return their JSON as text.
+
+    A model also reads JSON that is cut off, has `NaN`, or stands between other words. So this reads all that it can.
+    """
+    if (start := _JSON_START.search(text)) is None:
+        return
+    content, failures = text.encode(errors="replace"), 0
     spend_on_json(content)
-    try:
-        return parse_strict(content)
-    except BadPayload:
-        return None
+    is_readable = not is_deep(content)
+    while start is not None and is_readable:
+        try:
+            value, position = _DECODER.raw_decode(text, start.start())
+        except ValueError:
+            spend(len(text) // 8)
+            failures, position = failures + 1, start.start() + 1
+            is_readable = failures <= FAILURES_MAX
+        else:
+            yield value
+        start = _JSON_START.search(text, position)
+    if not is_readable:
+        yield {".".join(keys[0]): {}}  # it counts as a record of somebody else
+
+
+def _keep_repeated_keys(pairs: list[tuple[str, Any]]) -> Any:
+    unique = dict(pairs)
+    return unique if len(unique) == len(pairs) else [{name: value} for name, value in pairs]
+
+
+_DECODER: Final = json.JSONDecoder(strict=False, object_pairs_hook=_keep_repeated_keys)

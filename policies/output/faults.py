@@ -19,7 +19,7 @@ from typing import Any, Final
 
 from pydantic import ValidationError
 
-from sluicegate.files.faults import suggest
+from sluicegate.files.faults import find_nearest, suggest
 from sluicegate.files.source import Source, as_mapping, iter_mappings, iter_strings
 from sluicegate.policies.documents.output import (
     AUDIENCES,
@@ -44,8 +44,12 @@ Path = tuple[str | int, ...]
 _RESERVED: Final = (TENANT_PREFIX, PHRASE_PREFIX)
 
 
-def check_output_policy(source: Source, document: Mapping[str, Any]) -> None:
-    """Record in ``source`` all faults except wrong types and keys."""
+def check_output_policy(source: Source, document: Mapping[str, Any], *, has_scanners: bool = False) -> None:
+    """Record in ``source`` all faults except wrong types and keys.
+
+    Scanners choose their own classes. With ``has_scanners``, an unknown class is therefore accepted, and only one that
+    looks like a misspelt class gets a warning.
+    """
     classes = {*DATA_CLASSES, *PHRASE_CLASSES, *as_mapping(document.get("phrases"))}
     for _, detector in iter_mappings(document.get("detectors")):
         if "class" in detector:
@@ -58,7 +62,9 @@ def check_output_policy(source: Source, document: Mapping[str, Any]) -> None:
     for path, body in bodies:
         _check_removals(source, (*path, "remove"), body.get("remove"))
         for name in as_mapping(body.get("detect")):
-            if name not in classes:
+            if name not in classes and has_scanners:
+                _warn_if_misspelt(source, (*path, "detect", name), classes)
+            elif name not in classes:
                 message = f"there is no class `{name}`"
                 source.add_fault((*path, "detect", name), message, suggest(name, classes), at_key=True)
     _check_rules(source, document)
@@ -67,11 +73,17 @@ def check_output_policy(source: Source, document: Mapping[str, Any]) -> None:
     _check_tenants(source, document, bodies)
     removed = {name for _, body in bodies for _, name in iter_strings(body.get("remove"))}
     for name in as_mapping(document.get("reasons")):
-        if name not in removed | classes:
+        if name not in removed | classes and not has_scanners:
             message = f"`{name}` is not a class, and no rule removes it"
             source.add_fault(("reasons", name), message, suggest(name, removed | classes), at_key=True)
     if all(fault.severity == "warning" for fault in source.faults):
         _check_detector_limits(source, document)
+
+
+def _warn_if_misspelt(source: Source, path: Path, classes: set[str]) -> None:
+    if (similar := find_nearest(str(path[-1]), classes, cutoff=0.75)) is not None:
+        message = f"only a scanner can find the class `{path[-1]}`"
+        source.add_fault(path, message, f"did you mean `{similar}`?", at_key=True, severity="warning")
 
 
 def _check_detector_limits(source: Source, document: Mapping[str, Any]) -> None:

@@ -22,7 +22,7 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceKind, OutputActionKind
+from sluicegate.policies.documents.output import FOREIGN_TENANT, AudienceKind
 from sluicegate.policies.output.binary import detect_media_type
 from sluicegate.policies.output.customers import FOREIGN_CUSTOMER, Customer, find_foreign_records
 from sluicegate.policies.output.known_values import is_known_value
@@ -171,9 +171,7 @@ def _review_by_rule(
     background: Background,
 ) -> Review:
     if background.scanned or background.customer_keys:
-        # The output of a workflow's step is never redacted, so there a class that no rule names holds it.
-        unnamed: OutputActionKind = "redact" if rule.default_action == "redact" else "quarantine"
-        actions = {**{finding.kind: unnamed for finding in background.scanned}, **rule.actions}
+        actions = {**{finding.kind: rule.default_action for finding in background.scanned}, **rule.actions}
         rule = msgspec.structs.replace(
             rule, actions={**actions, FOREIGN_CUSTOMER: "quarantine", UNSCANNED: "quarantine"}
         )

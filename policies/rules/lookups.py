@@ -133,6 +133,8 @@ def has_become_worse(
 
     ``rules`` are those that match the job's topic and tags. They say which direction is the bad one for each fact.
     """
+    if any(approved.get(name) is not None for name, value in facts.items() if value is None):
+        return True  # the reviewer has seen a value that may now be anything
     for name in SUMMABLE_FACTS:
         before, now = approved.get(name), facts.get(name)
         if name in approved and now is not None and (before is None or now > before):

@@ -869,7 +869,7 @@ def _match_built_in_rules(subject: Subject, action: Action, pools: list[str] | N
         reason = "The lookup has not returned all facts about this job, so the rules could not check it"
         yield _make_built_in_rule("gate", FAILED_LOOKUP, "REQUIRE_APPROVAL", reason), action.is_observed
     for name in reversed(subject.finding_classes):
-        reason = f"The outbound text has a finding of the class `{name}`"
+        reason = f"Found in the outbound text: {name.replace('_', ' ')}"
         yield _make_built_in_rule("gate", OUTBOUND + name, "REQUIRE_APPROVAL", reason), action.is_observed
     if subject.has_redaction_mark:
         reason = (

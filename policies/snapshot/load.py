@@ -303,6 +303,7 @@ def _build_bundle(sources: list[Source]) -> Bundle:
         declarations=[(name, fact) for entry in actions.actions for name, fact in entry.declarations.items()],
         lists=None if has_broken_lists else lists,
         conditions=set(),
+        has_scanners="actions" in broken or any(entry.scanners or entry.result_scanners for entry in actions.actions),
     )
     for source in sources:
         check_semantics(source, detect_source_kind(source), vocabulary)

@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
-from sluicegate.files.faults import Fault
+from sluicegate.files.faults import Fault, suggest
 from sluicegate.files.reading import read_source
 from sluicegate.files.source import as_mapping
 from sluicegate.policies.calls.coding_tools import SERVER
@@ -38,7 +38,11 @@ def find_lookup_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fault
     files = {get_file_stem(file): file for file in texts}
     by_file: dict[str, list[_Warning]] = {}
     if actions:
-        by_file[files["actions"]] = [*_iter_missing_outbound(actions), *_iter_claims_in_titles(actions)]
+        by_file[files["actions"]] = [
+            *_iter_missing_outbound(actions),
+            *_iter_unknown_outbound(actions),
+            *_iter_claims_in_titles(actions),
+        ]
     for file, path, match, rule in _iter_matches(bundle, files):
         related = _select_related(match.topics or ["*"], actions)
         warnings = by_file.setdefault(file, [])
@@ -91,6 +95,17 @@ def _iter_missing_outbound(actions: Sequence[ActionEntry]) -> Iterator[_Warning]
                 message = f"`{topic}` seems to send a message, but nothing reviews its text before it is sent"
                 fix = f"list the texts, as in `outbound: [{', '.join(fields)}]`, or write `outbound: []`"
                 yield ("actions", index, "topics"), message, fix
+
+
+def _iter_unknown_outbound(actions: Sequence[ActionEntry]) -> Iterator[_Warning]:
+    """A field that the payload lacks is not reviewed, so a misspelt one would let every text pass."""
+    for index, entry in enumerate(actions):
+        related = _select_related(entry.topics, actions) if entry.outbound else []
+        fields = {name for one in related for name in as_mapping(as_mapping(one.payload_schema).get("properties"))}
+        for path in entry.outbound if fields else ():
+            if (name := str(next(iter(compile_path(path)), ""))) and name not in fields:
+                message = f"the `payload_schema` has no field `{name}`, so `outbound` reviews nothing there"
+                yield ("actions", index, "outbound"), message, suggest(name, fields)
 
 
 def _find_namesake(path: str, related: Sequence[ActionEntry]) -> str | None:

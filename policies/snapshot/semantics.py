@@ -79,6 +79,7 @@ class Vocabulary(NamedTuple):
     lists: Lists | None
     conditions: set[str]
     """The conditions on text that the checks have seen so far. They are counted against `CONDITIONS_MAX`."""
+    has_scanners: bool = False
 
 
 def check_semantics(source: Source, kind: type[BaseModel] | None, vocabulary: Vocabulary) -> None:
@@ -113,7 +114,7 @@ def check_semantics(source: Source, kind: type[BaseModel] | None, vocabulary: Vo
     elif kind is docs.BaselineDocument:
         _check_baseline(source, document)
     elif kind is OutputPolicyDocument:
-        check_output_policy(source, document)
+        check_output_policy(source, document, has_scanners=vocabulary.has_scanners)
 
 
 def collect_constraint_types(document: docs.BundleDocument) -> dict[str, ConstraintType]:

@@ -144,15 +144,20 @@ def _select_looked_up(job: JobEntry, *, by_agent: bool) -> dict[str, Any]:
         return {"facts": facts, "looked_up": job.looked_up_texts}
     own = [fact for fact in facts if fact.source == BY_APPLICATION]
     # A worker compares the amount with its limit itself. An agent must not learn the amount, so the gate does that.
-    is_met = False
-    if (amount_usd := next((fact.value for fact in facts if fact.name == AMOUNT), None)) is not None:
-        limit_usd = msgspec.json.decode(job.judged.constraints).get(_AMOUNT_LIMIT)
-        is_met = limit_usd.__class__ in (int, float) and amount_usd <= limit_usd
     return {
         "facts": own,
         "looked_up": job.looked_up_texts if own else None,
-        "met_constraints": [_AMOUNT_LIMIT] if is_met else [],
+        "met_constraints": [_AMOUNT_LIMIT] if is_looked_up_amount_allowed(job) else [],
     }
+
+
+def is_looked_up_amount_allowed(job: JobEntry) -> bool | None:
+    """Return whether a job's looked-up amount is known and within `max_amount_usd`; None if it lacks either of them."""
+    amount = next((fact for fact in (job.lookups.facts if job.lookups else ()) if fact.name == AMOUNT), None)
+    limit_usd = None if amount is None else msgspec.json.decode(job.judged.constraints).get(_AMOUNT_LIMIT)
+    if amount is None or limit_usd is None:
+        return None
+    return amount.value is not None and limit_usd.__class__ in (int, float) and amount.value <= limit_usd
 
 
 def _choose_route(ctx: GateContext, grant: Grant) -> tuple[str, str]:

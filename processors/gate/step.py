@@ -55,7 +55,7 @@ from sluicegate.processors.gate.ask import remember_denial
 from sluicegate.processors.gate.confirmations import end_unconfirmed, on_confirmation
 from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.gate.facts import get_history, remember_marks, update_baseline
-from sluicegate.processors.gate.grant import withdraw_grant
+from sluicegate.processors.gate.grant import is_looked_up_amount_allowed, withdraw_grant
 from sluicegate.processors.gate.limits import (
     INCIDENT_CODES,
     check_form,
@@ -547,7 +547,8 @@ def on_breach(ctx: GateContext, event: Quarantined) -> None:
 
 def _record_violation(ctx: GateContext, job_id: str, job: JobEntry) -> None:
     job.attempt.violated = True
-    if not job.approval.is_tightened:
+    # The agent can know neither a reviewer's limit nor a looked-up amount when it asks.
+    if not job.approval.is_tightened and is_looked_up_amount_allowed(job) is not False:
         trust.record_violation(ctx, "policy_violation", job_id)
 
 

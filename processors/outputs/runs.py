@@ -32,6 +32,7 @@ def review_run_output(ctx: OutputsContext, event: RunOutput, attempt: Attempt) -
     """Review a run's output by the rule, and with the reviewers, of the action that has produced it."""
     if event.reviewed_as is not None:
         attempt.reviewed_as, attempt.queue = event.reviewed_as, event.queue
+    attempt.step_topics = event.step_topics
     on_output(ctx, _convert(event, Output), attempt)
 
 

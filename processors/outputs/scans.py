@@ -56,8 +56,10 @@ def _name_entry(job_id: str) -> str:
 
 def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     """Ask the scanners of an output. Return False if it has none, has their findings already, or cannot be scanned."""
-    scanners = get_own_action(ctx, attempt).result_scanners
-    is_observed = ctx.control.policy.is_review_observed(attempt.topic, event.agent_id)
+    policy = ctx.control.policy
+    actions = (get_own_action(ctx, attempt), *map(policy.get_action, attempt.step_topics))
+    scanners = {scanner.name: scanner for action in actions for scanner in action.result_scanners}.values()
+    is_observed = policy.is_review_observed(attempt.reviewed_as or attempt.topic, attempt.reader_id or event.agent_id)
     if not scanners or attempt.scanned is not None or event.api_review is not None or is_observed:
         return False
     awaited = {}
@@ -92,6 +94,8 @@ def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     untrack_lease(ctx, event.job_id)
     ctx.put(entry_name(event.job_id), attempt)
     ctx.note(TIMER, "the output waits for its scanners", event.job_id, event.agent_id)
+    if attempt.reader_id is not None:  # a run that a trigger has started has no job to report on
+        return True
     ctx.journal(  # the agent API waits for a sign that its report has arrived
         AttemptRenewed,
         **get_attempt_ids(event, attempt),

@@ -105,6 +105,8 @@ class Attempt(msgspec.Struct, kw_only=True):
     may_be_audited: bool = False
     reviewed_as: str | None = None
     """For the output of a workflow run: the job topic whose rule and reviewers apply in place of those of ``topic``."""
+    step_topics: list[str] = []
+    """For the output of a workflow run: the job topics of its actions. The output may have data from any of them."""
     reader_id: str | None = None
     """For the output of a run without a job: the agent that has started the run."""
     customer_tag: str = ""
@@ -180,7 +182,7 @@ def is_step(event: Output, attempt: Attempt) -> bool:
 
 
 def get_own_action(ctx: OutputsContext, attempt: Attempt) -> Action:
-    """Return the action whose scanners and `customer_keys` apply. A run without a job has none: its steps had them."""
+    """Return the action of an attempt's job. A run that a trigger has started has none."""
     return ctx.control.policy.get_action(attempt.topic) if attempt.reader_id is None else Action()
 
 

@@ -105,6 +105,8 @@ def _send_result(loaded: LoadedRun, agent_id: str, job: CallingJob, output: Seal
         # A subworkflow's result is made from that of its last action, so this is an action in every case.
         action = next(name for name in reversed(run.finished) if run.steps[name].outcome == "done")
         event.reviewed_as, event.queue = loaded.definition.steps[action].topic, run.steps[action].queue
+        done = (loaded.definition.steps[name] for name in run.finished if run.steps[name].outcome == "done")
+        event.step_topics = sorted({step.topic for step in done if step.topic})
     if start.job is None:
         starter = Ancestor(
             agent_id=start.agent_id,

@@ -31,6 +31,8 @@ from sluicegate.schemas.sealing import Keyring
 ERROR_CHARS_MAX: Final = 1_000
 PADDING_BYTES: Final = 256
 """Texts are padded to a multiple of this size, so that the length of an envelope does not tell `vip` from `basic`."""
+_LEFT_OUT: Final = f"left out, because the answer has more than {LOOKED_UP_BYTES_MAX} bytes"
+_TEXTS_TOO_LONG: Final = f"the text facts have more than {LOOKED_UP_BYTES_MAX} bytes; return less"
 _EXPECTED: Final = {"number": "a number", "boolean": "True or False", "text": "a string"}
 
 
@@ -99,9 +101,12 @@ def _split_facts(wanted: Sequence[WantedFact], value: Any) -> Answer:
         "details": value.get("details"),
         "error": ". ".join(problems)[:ERROR_CHARS_MAX],
     }
-    answer = Answer(facts, {name: part for name, part in texts.items() if part not in (None, "", {})})
-    if len(answer.encode_texts()) > LOOKED_UP_BYTES_MAX:
-        return fail(f"the texts, the recipient and the details have more than {LOOKED_UP_BYTES_MAX} bytes; return less")
+    # An answer that is too large loses its least important parts, and never its numbers: a rule may deny on those.
+    for loss in ({}, {"details": _LEFT_OUT}, {"recipient": None}, {"facts": None, "error": _TEXTS_TOO_LONG}):
+        texts |= loss
+        answer = Answer(facts, {name: part for name, part in texts.items() if part not in (None, "", {})})
+        if len(answer.encode_texts()) <= LOOKED_UP_BYTES_MAX:
+            break
     return answer
 
 
@@ -123,7 +128,7 @@ def _split_findings(value: Any) -> Answer:
 
 
 def _name_type(value: Any) -> str:
-    return "None" if value is None else f"a value of type `{type(value).__name__}`"
+    return "None, or a value that is not JSON" if value is None else f"a value of type `{type(value).__name__}`"
 
 
 def open_facts(grant: Grant, keys: Keyring) -> dict[str, Any]:

@@ -482,7 +482,7 @@ class Gate:
             seconds: How many seconds.
         """
         duration = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
-        self._worker.advance(int(duration.total_seconds() * 1000))
+        self._worker.advance(int(duration.total_seconds() * 1000), self.run)
         self.run()
 
     # --- the log

@@ -19,7 +19,7 @@ from __future__ import annotations
 import base64
 import hashlib
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, Final, TypeVar
 
@@ -272,13 +272,14 @@ class Tenant:
         """Let every processor read to the end of the log."""
         run_until_idle(self.log, *self.engines)
 
-    def advance_ms(self, ms: int) -> None:
-        """Advance the clock, firing each timer at its due time."""
+    def advance_ms(self, ms: int, after_timer: Callable[[], None] = lambda: None) -> None:
+        """Advance the clock, firing each timer at its due time and then calling ``after_timer``."""
         until_ms = self.log.clock_ms + ms
         while (due := self._pop_due_timer(until_ms)) is not None:
             self.log.advance(max(0, due.fire_at_ms - self.log.clock_ms))
             self.fire(due)
             self.run()
+            after_timer()
         self.log.advance(max(0, until_ms - self.log.clock_ms))
 
     def fire(self, timer: TimerRequest) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, Generic, TypeVar
 
 import msgspec
@@ -204,10 +204,16 @@ class Worker:
 
         return run
 
-    def advance(self, ms: int) -> None:
-        """Advance the clock. Running handlers send heartbeats, and are asked to stop when their time is up."""
-        # A running handler may call this. Time then moves in thirds of a lease, so that its job does not count as lost.
-        step_ms = self._tenant.state().lease_sec * 1000 // 3 if self._running else ms
+    def advance(self, ms: int, work: Callable[[], None]) -> None:
+        """Advance the clock. Running handlers send heartbeats, and are asked to stop when their time is up.
+
+        If no handler is running, ``work`` is called after each timer, as a real worker would not wait for the end.
+        """
+        if not self._running:
+            self._tenant.advance_ms(ms, work)
+            return
+        # A running handler has called this. Time moves in thirds of a lease, so that its job does not count as lost.
+        step_ms = self._tenant.state().lease_sec * 1000 // 3
         while ms > 0:
             self._tenant.advance_ms(min(ms, step_ms))
             ms -= step_ms

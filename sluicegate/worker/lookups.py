@@ -27,7 +27,7 @@ from sluicegate.schemas.errors import BadPayload, SluicegateError
 from sluicegate.schemas.events import Lookup
 from sluicegate.schemas.key_ids import to_lookup_key_id
 from sluicegate.schemas.sealing import Keyring
-from sluicegate.schemas.text_fields import collect_texts, list_fields
+from sluicegate.schemas.text_fields import collect_keys, collect_texts, list_fields
 from sluicegate.streams.contract.engine import OutputRecord, Record
 from sluicegate.streams.keys.identity import Verifier
 from sluicegate.streams.keys.keyrings import prefetch_keys
@@ -71,7 +71,7 @@ def plan_call(lookup: Lookup, payload: object, handlers: Handlers, time_left_sec
         network=None if network is None else tuple(network),
         credential_set=READ_ONLY if READ_ONLY in handlers.credential_set_names else "",
     )
-    start = Start(payload, constraints, limits)
+    start, fields = Start(payload, constraints, limits), list_fields(payload, lookup.fields)
     message = CallMessage(
         job_id=lookup.job_id,
         topic=lookup.topic,
@@ -82,7 +82,7 @@ def plan_call(lookup: Lookup, payload: object, handlers: Handlers, time_left_sec
         on_behalf_of=lookup.on_behalf_of,
         user_source=lookup.user_source,
         credentials=handlers.get_credentials(start),
-        texts=collect_texts(list_fields(payload, lookup.fields)),
+        texts=collect_texts(fields) | collect_keys(fields),
         earlier_jobs=msgspec.to_builtins(lookup.earlier_jobs),
     )
     return message, start

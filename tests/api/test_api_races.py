@@ -226,7 +226,7 @@ def test_a_large_body_is_not_parsed_in_the_event_loop(api_world: ApiWorld, monke
         return False
 
     api_world.take()
-    monkeypatch.setattr("sluicegate.schemas.payload._is_deep", is_deep)
+    monkeypatch.setattr("sluicegate.schemas.payload.is_deep", is_deep)
     assert api_world.ask("POST", "/output", output="word " * 21_000)["done"]
     assert threads
     assert threading.current_thread() not in threads

@@ -149,6 +149,7 @@ SEND_RULES = [rule("send", "allow", topic="job.shop.send_mail")]
             "the agent states it for `job.shop.mail`",
         ),
         ({"actions": {"actions": [SEND]}, "rules": SEND_RULES}, "`job.shop.send_mail` seems to send a message"),
+        ({"mail": {"payload_schema": {"properties": {"subject": {}, "text": {}}}}}, "has no field `body`"),
         ({"actions": {"actions": [SEND | {"outbound": []}]}, "rules": SEND_RULES}, None),
         ({"actions": {"actions": [SEND, {"topics": ["job.shop.*"], "outbound": ["a"]}]}, "rules": SEND_RULES}, None),
     ],

@@ -17,7 +17,7 @@ class AnswerFunction:
         self.__qualname__ = getattr(function, "__qualname__", type(function).__qualname__)
 
     def __call__(self, call: Call) -> Any:
-        """Return the function's result as plain JSON values. Raises what it raises, and TypeError for other types."""
+        """Return the function's result as plain JSON values. Raises what the function raises."""
         value = self.function(call)
         if inspect.iscoroutine(value):
             import asyncio  # lazy, as imports slow each fork

@@ -84,7 +84,7 @@ def test_the_handler_gets_the_facts_of_its_grant(world: LookupWorld) -> None:
         GOOD | {"is_refunded": 0},
         GOOD | {"amount_usd": -45},
         GOOD | {"tier": 1},
-        GOOD | {"details": "x" * 17_000},
+        GOOD | {"tier": "x" * 17_000},
     ],
 )
 def test_a_failed_or_malformed_answer_asks_a_person(world: LookupWorld, answer: Any) -> None:

@@ -51,6 +51,15 @@ def read_result(world: LookupWorld, job_id: str) -> Any:
         {"account": {"name": "acme"}},
         {"buyer": {"id": "globex"}},
         {"content": [{"type": "text", "text": json.dumps([OWN, FOREIGN])}]},
+        {"buyer": [{"id": "globex"}]},
+        {"buyer": '{"id": "globex"}'},
+        {"buyer.id": "globex"},
+        json.dumps(FOREIGN | {"total": float("nan")}),
+        f"{json.dumps(OWN)}\n{json.dumps(FOREIGN)}",
+        f"\ufeffFound: {json.dumps([FOREIGN, OWN], indent=2)[:-20]}",
+        json.dumps(json.dumps(FOREIGN)),
+        '{"account": "globex", "account": "acme"}',
+        '{"a":' * 70,
     ],
 )
 def test_a_result_with_another_customers_record_is_held(tmp_path: Path, output: Any) -> None:
@@ -182,12 +191,17 @@ def test_lookups_and_scanners_apply_to_the_steps_of_a_workflow() -> None:
         - { topics: [job.send], outbound: [text], lookup: { is_vip: boolean } }
     """
     rules = "rules: [{match: {is_vip: true}, decision: require_approval}, {match: {topics: ['*']}, decision: allow}]"
-    gate = Gate({"flow.yaml": flow, "actions.yaml": actions, "rules.yaml": rules}, agents=["bot"], reviewers=["ken"])
+    files = {"flow.yaml": flow, "actions.yaml": actions, "rules.yaml": rules}
+    files["output-policy.yaml"] = """
+      rules: [{ match: { topics: [job.draft] }, detect: { rival: quarantine } }]
+      default: { detect: { promise: quarantine } }
+    """
+    gate = Gate(files, agents=["bot"], reviewers=["ken"])
     sent: list[str] = []
     gate.handles("job.draft")(lambda call: call.payload)
     gate.handles("job.send")(lambda call: sent.append(call.payload["text"]))
     gate.lookup("job.send")(lambda call: {"is_vip": call.payload["text"] == "Dear Vera"})
-    gate.scanner("rivals")(lambda call: [{"class": "rival", "field": "text"}] if "Globex" in call.texts["text"] else [])
+    gate.scanner("rivals")(lambda call: [{"class": "rival", "field": "text"}] if "Globex" in str(call.texts) else [])
     texts = ["Hello", "Dear Vera", "We guarantee it", "Try Globex"]
     runs = [gate.start("mail.received", {"text": text}) for text in texts]
     assert sent == ["Hello"]
