@@ -512,8 +512,9 @@ def test_a_job_that_waits_for_its_conversations_process_can_be_cancelled(chat: C
                 payload = chat.arguments("wait" if amount == 1 else "") | {"amount": amount}
                 return client.submit("job.late.read", payload, correlation_id=conversation_id, wait_sec=0).job_id
 
-            ids = [submit(1), submit(2), submit(3)]
-            until(lambda: chat.runs)
+            ids = [submit(1)]
+            until(lambda: chat.runs)  # the grants are in different partitions, so a later one could start first
+            ids += [submit(2), submit(3)]
             chat.site.http.post(f"/v1/jobs/{ids[1]}/cancel", json={"claim": "mine"})
             assert client.wait(ids[1], wait_sec=60).state == "withdrawn"
             assert client.wait(submit(4, "another"), wait_sec=60).state == "succeeded"
