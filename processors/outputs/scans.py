@@ -18,10 +18,18 @@ from msgspec.structs import replace
 from sluicegate.policies.output.review import UNSCANNED
 from sluicegate.processors.base.context import DEFAULT_DESK
 from sluicegate.processors.base.lookups import FIRST_WAIT_MS, may_answer_for
-from sluicegate.processors.outputs.state import Attempt, OutputsContext, entry_name, get_own_action, untrack_lease
+from sluicegate.processors.outputs.state import (
+    Attempt,
+    OutputsContext,
+    entry_name,
+    get_attempt_ids,
+    get_own_action,
+    list_earlier_ids,
+    untrack_lease,
+)
 from sluicegate.schemas.end_users import copy_user
 from sluicegate.schemas.errors import InvariantBroken
-from sluicegate.schemas.events import Lookup, LookupAnswer, Output, Relay, TextFinding, TimerFired
+from sluicegate.schemas.events import AttemptRenewed, Lookup, LookupAnswer, Output, Relay, TextFinding, TimerFired
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.lookup_answers import find_findings_fault
 from sluicegate.streams.contract.topics import REQUESTS
@@ -48,8 +56,10 @@ def _name_entry(job_id: str) -> str:
 
 def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     """Ask the scanners of an output. Return False if it has none, has their findings already, or cannot be scanned."""
-    scanners = get_own_action(ctx, attempt).result_scanners
-    is_observed = ctx.control.policy.is_review_observed(attempt.topic, event.agent_id)
+    policy = ctx.control.policy
+    actions = (get_own_action(ctx, attempt), *map(policy.get_action, attempt.step_topics))
+    scanners = {scanner.name: scanner for action in actions for scanner in action.result_scanners}.values()
+    is_observed = policy.is_review_observed(attempt.reviewed_as or attempt.topic, attempt.reader_id or event.agent_id)
     if not scanners or attempt.scanned is not None or event.api_review is not None or is_observed:
         return False
     awaited = {}
@@ -84,6 +94,15 @@ def request_scans(ctx: OutputsContext, event: Output, attempt: Attempt) -> bool:
     untrack_lease(ctx, event.job_id)
     ctx.put(entry_name(event.job_id), attempt)
     ctx.note(TIMER, "the output waits for its scanners", event.job_id, event.agent_id)
+    if attempt.reader_id is not None:  # a run that a trigger has started has no job to report on
+        return True
+    ctx.journal(  # the agent API waits for a sign that its report has arrived
+        AttemptRenewed,
+        **get_attempt_ids(event, attempt),
+        worker_id=event.worker_id,
+        earlier_agent_ids=list_earlier_ids(attempt),
+        awaits_scanners=True,
+    )
     return True
 
 
