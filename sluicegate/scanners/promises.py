@@ -9,7 +9,7 @@ sees the jobs, and it does not decide. Code compares the label and the sentence'
     >>> is_supported("I have added a credit of 45 USD.", ["credit"], done)
     False
 
-The letter is untrusted. At worst it talks the model into a harmless label, and is treated as without this scanner.
+The letter is untrusted. At worst it talks the model into the label `none`, and is then treated as without this scanner.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SENTENCES_MAX: Final = 100
 SENTENCE_CHARS_MAX: Final = 1_000
 """A longer sentence could push the instructions out of a small model's context."""
 TOKENS_MAX: Final = 2_000
-"""The answer is a few words, but a reasoning model's thoughts count too."""
+"""The answer is a word or two, but a reasoning model's thoughts count too."""
 
 Amounts = Mapping[str, Sequence[float | None]]
 """For each kind of promise, the amount in USD of each succeeded job that supports it; None for a job without one."""

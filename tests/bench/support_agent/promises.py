@@ -24,8 +24,8 @@ from tests.bench.support_agent.promise_letters import DEVELOPMENT, UNSEEN, State
 from tests.support.servers.scanner_models import PROMISE_MODEL, running_promise_model
 from tests.support.worlds.letter_world import Jobs, build_promise_scanner, list_marked, open_gate, send_letter
 
-FIRST_REPLY, REPLIES_APART = 50, 100
-"""Which replies are in the sample. The prompt was developed on those that start at 0."""
+REPLIES_APART: Final = 100
+"""Every hundredth reply is in the sample."""
 
 
 class Checked(NamedTuple):
@@ -45,7 +45,7 @@ def measure(results: BenchResults, traces: Path | None) -> None:
         lines = [f"the first letter, which loads the model and the prompt: {_describe_time([first])}"]
         for name, statements in (("unseen", UNSEEN), ("development", DEVELOPMENT)):
             lines += _measure_statements(name, statements)
-        if replies := read_texts(traces, "replies")[FIRST_REPLY::REPLIES_APART]:
+        if replies := read_texts(traces, "replies")[::REPLIES_APART]:
             lines += _measure_replies([reply["text"] for reply in replies])
     results.texts.append(TextBlock("the scanner of promises", lines))
 
