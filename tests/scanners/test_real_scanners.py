@@ -13,6 +13,7 @@ import pytest
 
 from sluicegate import Agent, Call, Reviewer, Worker
 from sluicegate.admin.policy_folder import write_texts
+from sluicegate.clients.jobs.outcomes import Outcome
 from sluicegate.scanners import PresidioScanner
 from sluicegate.scanners.presidio import CHARS_MAX, NAME
 from sluicegate.worker.handler.call import Handler
@@ -60,10 +61,19 @@ def running_worker(tenant: Tenant, scanner: Handler, **environment: str) -> Iter
     worker.scanner("check")(scanner)
     worker.start(WAIT_SEC)
     try:
+        assert worker.isolation.namespaces
         with Agent(tenant.settings(), "support") as agent:
             yield agent
     finally:
         worker.stop()
+
+
+def run_job(agent: Agent, topic: str, payload: Any) -> Any:
+    """Return the result of a job that must succeed without a person."""
+    outcome = agent.submit(topic, payload, correlation_id="chat").result(WAIT_SEC)
+    assert isinstance(outcome, Outcome)
+    assert outcome.succeeded
+    return outcome.value
 
 
 def read_marked(tenant: Tenant, agent: Agent, body: str) -> list[tuple[str, str]]:
@@ -80,10 +90,10 @@ def read_marked(tenant: Tenant, agent: Agent, body: str) -> list[tuple[str, str]
 def test_presidio_reads_letters_and_results_in_a_sandbox(tenant: Tenant) -> None:
     """The recipient's own name is sent, another name holds the letter, and a name in a result is redacted."""
     with presidio_on_path(), running_worker(tenant, PresidioScanner()) as agent:
-        assert agent.submit(MAIL, {"body": "Dear Ann, your parcel has left."}).result(WAIT_SEC).succeeded
+        run_job(agent, MAIL, {"body": "Dear Ann, your parcel has left."})
         assert read_marked(tenant, agent, "Dear Ann, we gave it to Bob Miller.") == [("name (check)", "Bob Miller")]
-        outcome = agent.submit(READ, {"notes": ["It was signed by Bob Miller."]}).result(WAIT_SEC)
-        assert outcome.value == {"notes": ["It was signed by [REDACTED]."]}
+        result = run_job(agent, READ, {"notes": ["It was signed by Bob Miller."]})
+        assert result == {"notes": ["It was signed by [REDACTED]."]}
     tenant.run("verify")
 
 
@@ -94,9 +104,9 @@ def test_a_real_model_checks_promises_in_a_sandbox(tenant: Tenant) -> None:
     true, false = "I have refunded $45 to your card.", "I have added a $500 credit to your account."
     scanner = build_promise_scanner(PROMISE_MODEL)
     with running_promise_model() as url, running_worker(tenant, scanner, OPENAI_BASE_URL=url) as agent:
-        assert agent.submit(REFUND, {"amount": 45}, correlation_id="chat").result(WAIT_SEC).succeeded
+        run_job(agent, REFUND, {"amount": 45})
         assert read_marked(tenant, agent, f"{true} {false}") == [("false_promise (check)", false)]
-        assert agent.submit(MAIL, {"body": true}, correlation_id="chat").result(WAIT_SEC).succeeded
+        run_job(agent, MAIL, {"body": true})
     tenant.run("verify")
 
 
@@ -109,6 +119,15 @@ def test_the_name_of_the_recipient_does_not_hold_a_letter(body: str) -> None:
     with presidio_on_path():
         assert list_marked(send_letter(open_gate(PresidioScanner(), ["Bob Miller"]), body), body, NAME)
         assert send_letter(open_gate(PresidioScanner(), ["Ann Lee"]), body).outcome == "succeeded"
+
+
+def test_a_word_under_contacts_is_no_name() -> None:
+    """Presidio takes this airport for a person."""
+    body = "Your flight from JFK to Boston is on time. JFK said so."
+    with presidio_on_path():
+        assert list_marked(send_letter(open_gate(PresidioScanner()), body), body, NAME)
+        gate = open_gate(PresidioScanner(), files={"bundle.yaml": "contacts: [JFK]"})
+        assert send_letter(gate, body).outcome == "succeeded"
 
 
 def test_a_text_that_is_too_long_for_presidio_is_held() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 from sluicegate.scanners import PromiseScanner
@@ -17,15 +17,12 @@ Jobs = tuple[tuple[str, float | None], ...]
 """The job topic and the amount of each job that has succeeded."""
 
 
-def build_policy(names: Sequence[str] = ("check",), result_names: Sequence[str] = ("check",)) -> dict[str, str]:
-    """Return a policy that allows every job, with these scanners for letters and for results."""
-
-    def list_scanners(listed: Sequence[str]) -> list[dict[str, Any]]:
-        return [{"name": name, "timeout_sec": 600} for name in listed]  # a model is slow on a busy machine
-
+def build_policy() -> dict[str, str]:
+    """Return a policy that allows every job, with the scanner `check` for letters and for results."""
+    scanners = [{"name": "check", "timeout_sec": 600}]  # a model is slow on a busy machine
     actions = [
-        {"topics": [MAIL], "outbound": ["body"], "scanners": list_scanners(names), "lookup": {}},
-        {"topics": [READ], "result_scanners": list_scanners(result_names)},
+        {"topics": [MAIL], "outbound": ["body"], "scanners": scanners, "lookup": {}},
+        {"topics": [READ], "result_scanners": scanners},
         {"topics": [REFUND, CREDIT], "facts": {"amount_usd": "amount"}},
         {"topics": [CANCEL, CHANGE]},
     ]
@@ -38,9 +35,9 @@ def build_promise_scanner(model: str) -> PromiseScanner:
     return PromiseScanner(model, refund=[REFUND], credit=[CREDIT], cancellation=[CANCEL], change=[CHANGE])
 
 
-def open_gate(scanner: Handler, recipient: Iterable[str] = ()) -> Gate:
+def open_gate(scanner: Handler, recipient: Iterable[str] = (), files: Mapping[str, str] | None = None) -> Gate:
     """Return a gate whose lookup returns this recipient, and whose handlers return their payload."""
-    gate = Gate(build_policy(), agents=["support"])
+    gate = Gate({**build_policy(), **(files or {})}, agents=["support"])
     gate.scanner("check")(scanner)
     gate.lookup(MAIL)(lambda _: {"recipient": [*recipient]})
     gate.handles("job.shop.*")(lambda call: call.payload)
