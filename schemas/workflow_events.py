@@ -68,6 +68,7 @@ class RunGranted(Event, kw_only=True):
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     ancestors: Annotated[list[Ancestor], "the agents and users from which the job was handed on"] = []
+    session: Annotated[Sealed | None, "the job's session, whose message the rules of the steps can test"] = None
 
 
 class RunCommand(Event, kw_only=True):

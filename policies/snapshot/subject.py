@@ -39,7 +39,7 @@ from sluicegate.policies.rules.windows import COUNT, MILLIONTHS, OVERFLOW_VALUE,
 from sluicegate.schemas.constraints import CONFINED
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.lookup_answers import list_recipient_values
-from sluicegate.schemas.session import Session
+from sluicegate.schemas.session import SHORTENED, Session
 
 if TYPE_CHECKING:
     from sluicegate.policies.rules.actions import Action
@@ -94,8 +94,9 @@ def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_
     """Return the session with only those words of the user's request that the intent's action trusts.
 
     The action's `request_from` lists the trusted sources: the agent's adapter, or front ends that sign the request.
+    A workflow's step gets its caller's words only so that rules can test them, and trusts none.
     """
-    sources = policy.get_action(intent.topic).request_from
+    sources = () if intent.agent_id.startswith(WORKFLOW) else policy.get_action(intent.topic).request_from
     keys = [policy.front_end_keys[name] for name in sources if name != ADAPTER]
     texts = [claimed.request] if ADAPTER in sources else []
     if keys and claimed.signed_request:
@@ -201,8 +202,11 @@ def inspect_payload(
 
 
 def _find_message_tags(policy: CompiledPolicy, topic: str, texts: list[str], looked_up: LookedUp | None) -> set[str]:
-    """Return the tags for the phrases in the incoming message. If its lookup has failed, any phrase may be in it."""
-    if not (tested := policy.list_message_tags(topic)):
+    """Return the tags for the phrases in the incoming message.
+
+    If the message was shortened, or if its lookup has failed, any phrase may be in it.
+    """
+    if not (tested := policy.list_message_tags(topic)) or any(text.startswith(SHORTENED) for text in texts):
         return tested
     lookup = policy.get_action(topic).lookup
     if looked_up is not None and lookup is not None and lookup.kinds.get(MESSAGE) == "text":

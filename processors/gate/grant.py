@@ -134,7 +134,7 @@ def grant_job(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
         may_be_audited=job.sample is not None,
     )
     job.attempt.grant_route = route if starts_run or (intent.terms_hash and not by_agent) else None
-    ctx.send(*route, _to_run_grant(grant_event, job) if starts_run else grant_event, grant_id)
+    ctx.send(*route, _to_run_grant(grant_event, intent, job) if starts_run else grant_event, grant_id)
 
 
 def _select_looked_up(job: JobEntry, *, by_agent: bool) -> dict[str, Any]:
@@ -167,9 +167,9 @@ def _choose_route(ctx: GateContext, grant: Grant) -> tuple[str, str]:
     return GRANTS_PREFIX + grant.pool, _choose_grant_key(ctx, grant)
 
 
-def _to_run_grant(grant: Grant, job: JobEntry) -> RunGranted:
-    shared = {name: getattr(grant, name) for name in RunGranted.__struct_fields__ if name != "ancestors"}
-    return RunGranted(**shared, ancestors=[*job.chain.ancestors])
+def _to_run_grant(grant: Grant, intent: Intent, job: JobEntry) -> RunGranted:
+    shared = {name: getattr(grant, name) for name in RunGranted.__struct_fields__ if name in Grant.__struct_fields__}
+    return RunGranted(**shared | {"ancestors": [*job.chain.ancestors], "session": intent.session})
 
 
 def _open_attempt(ctx: GateContext, job: JobEntry, grant: Grant, action: Action) -> None:

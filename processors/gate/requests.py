@@ -102,7 +102,8 @@ def _add_reading(ctx: GateContext, request: ApprovalRequest, reading: Reading) -
     request.effects, request.findings = reading.effects, reading.findings
     request.session = reading.signed_session or request.session
     trusts_adapter = ADAPTER in ctx.control.policy.get_action(request.topic).request_from
-    request.is_session_trusted = trusts_adapter or reading.signed_session is not None
+    is_step = request.agent_id.startswith(WORKFLOW)
+    request.is_session_trusted = not is_step and (trusts_adapter or reading.signed_session is not None)
 
 
 def ask_user(ctx: GateContext, intent: Intent, job: JobEntry, rules: list[RuleRef]) -> None:

@@ -171,7 +171,9 @@ class RecordedAnswers(RecordedReading):
         self.used_recorded = True
         recorded = self._intents.get((job_id, now.ctx.at_ms))
         if recorded is not None:
-            return effects.IntentParts(recorded.payload, recorded.context, recorded.job_hash, recorded.confidence)
+            return effects.IntentParts(
+                recorded.payload, recorded.context, recorded.job_hash, recorded.confidence, recorded.session
+            )
         # The log has no intent, so building it failed. Fail with the recorded error, if there is one.
         for event in self._iter_events(ev.StepChanged):
             reason = event.reason or ""

@@ -34,8 +34,9 @@ from sluicegate.processors.base.requests import build_request, send_request, wit
 from sluicegate.processors.workflows import unlocks
 from sluicegate.processors.workflows.returns import LOST_RECORDS_WARNING, end_run
 from sluicegate.processors.workflows.state import LoadedRun, StepResult, result_name, to_json
+from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.end_users import copy_user
-from sluicegate.schemas.errors import KeyErased
+from sluicegate.schemas.errors import KeyErased, SealingError
 from sluicegate.schemas.events import (
     Ancestor,
     Ask,
@@ -52,6 +53,7 @@ from sluicegate.schemas.events import (
 from sluicegate.schemas.ids import WORKFLOW, derive_id
 from sluicegate.schemas.key_ids import job_key, parse_key_id
 from sluicegate.schemas.payload import NONE, SALT_BYTES, job_hash
+from sluicegate.schemas.session import Session
 from sluicegate.streams.contract.topics import INTENTS
 
 if TYPE_CHECKING:
@@ -153,6 +155,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         payload=parts.payload,
         job_hash=parts.job_hash,
         context=parts.context,
+        session=parts.session,
         confidence=parts.confidence,
         parents=_get_parent_jobs(loaded),
         run_id=ctx.key,
@@ -188,6 +191,7 @@ class IntentParts(msgspec.Struct, frozen=True):
     context: Sealed | None
     job_hash: str
     confidence: float | None
+    session: Sealed | None
 
 
 def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str, context_step: str) -> IntentParts:
@@ -210,16 +214,31 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
     key = control.agent_key(agent_id)
     key_id = _build_key_id(loaded, agent_id, job_id)
     salt = key.salt(job_id)
-    context_id = f"{job_id}#context"
+    context_id, session_id = f"{job_id}#context", f"{job_id}#session"
     try:
+        message = _open_message(loaded) if control.policy.list_message_tags(step.topic) else None
         return IntentParts(
             payload=control.keys.seal(content, salt, key_id, job_id),
             context=control.keys.seal(_build_context(loaded, context_step), key.salt(context_id), key_id, context_id),
             job_hash=job_hash(content, step.topic, agent_id, tags, salt),
             confidence=confidence,
+            session=None if message is None else control.keys.seal(message, key.salt(session_id), key_id, session_id),
         )
     except KeyErased:
         raise ExpressionError(ERASED_REASON) from None
+
+
+def _open_message(loaded: LoadedRun) -> bytes | None:
+    """Return the user's message as the session of a step, without the caller's folders. Raises KeyErased."""
+    if loaded.start.session is None:
+        return None
+    try:
+        session = from_json(loaded.ctx.control.keys.open(loaded.start.session)[0], Session)
+    except KeyErased:
+        raise
+    except (SealingError, msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return None  # the gate reads no message from such a session either
+    return msgspec.json.encode(Session(request=session.request, signed_request=session.signed_request))
 
 
 def _get_chain(loaded: LoadedRun, step: Step | None) -> Chain:

@@ -69,6 +69,8 @@ class RunStart(msgspec.Struct, kw_only=True):
     ancestors: tuple[Ancestor, ...] = ()
     """What the parents of its trigger have led to."""
     job: CallingJob | None = None
+    session: Sealed | None = None
+    """The session of that job, which has the user's message."""
 
 
 class StepResult(msgspec.Struct):

@@ -187,6 +187,7 @@ def _begin_run(ctx: RunContext, event: Trigger | RunGranted, ancestors: tuple[An
         user_source=event.user_source,
         correlation_id=event.correlation_id,
         job=job,
+        session=None if isinstance(event, Trigger) else event.session,
     )
     definition = load_definition(start.documents, name)
     ctx.journal(

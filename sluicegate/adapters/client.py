@@ -24,7 +24,7 @@ from contextvars import ContextVar
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
-from sluicegate.adapters.conversations import add_conversation, get_conversation_id
+from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_start_session
 from sluicegate.adapters.lifecycle import (
     CALLS_PATH,
     RELAYED_TRACEPARENT,
@@ -415,8 +415,10 @@ class _Operations(ABC, Generic[Answer, Output]):
             Refused: The agent API does not accept the request.
             Unavailable: The agent API does not answer.
         """
+        signed_request = select_start_session({}).get("signed_request")
+        user = {"session": {"signed_request": signed_request}} if signed_request else {}
         return self._request_status(
-            build_job_request(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec)
+            build_job_request(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec, **user)
         )
 
     def get(self, job_id: str, *, wait_sec: float = WAIT_SEC) -> Answer:

@@ -82,7 +82,10 @@ def get_conversation_id(fields: Mapping[str, Any]) -> str | None:
     return conversation_id
 
 
-def select_folders(fields: dict[str, Any]) -> dict[str, Any]:
-    """Return the workspace and folder of a call, from its own `session` or else from the current conversation."""
+def select_start_session(fields: dict[str, Any]) -> dict[str, Any]:
+    """Return where a call runs and who is asking for it, from its own `session` or else from the current conversation.
+
+    With the signed request, the agent API refuses to continue the job of another user.
+    """
     session = add_conversation(fields).get("session") or {}
-    return {name: session[name] for name in ("workspace", "cwd", "more_folders") if name in session}
+    return {name: session[name] for name in ("workspace", "cwd", "more_folders", "signed_request") if name in session}

@@ -33,7 +33,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote
 
-from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_folders
+from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_start_session
 from sluicegate.adapters.lookups import LookupCall
 from sluicegate.adapters.status import Failed, Refused, Status, Unreported
 from sluicegate.adapters.values import OPAQUE, decode, encode_arguments, restore, to_json
@@ -142,7 +142,8 @@ class WaitBudget:
         if status.state != "checking":
             self._checking_since = None
             return self.compute_wait_sec(status) > 0
-        self._checking_since = self._checking_since or time.monotonic()
+        self._started = time.monotonic()  # the time for a person or a worker begins when the check has ended
+        self._checking_since = self._checking_since or self._started
         return time.monotonic() < self._checking_since + CHECK_SEC_MAX
 
     def compute_wait_sec(self, status: Status | None = None) -> float:
@@ -165,21 +166,23 @@ def poll_pending(job_id: str, budget: WaitBudget, can_answer: Callable[[str], bo
     while status.pending or (status.lookup is not None and can_answer(status.lookup["topic"])):
         if not budget.should_ask_again(status):
             break
-        yield from _answer_lookup(status)
+        yield from _answer_lookup(status, select_start_session({}))
         status = yield build_job_request(job_id, "GET", wait_sec=budget.compute_wait_sec(status))
     return status
 
 
-def _answer_lookup(status: Status) -> Generator[JobRequest | LookupCall, Any, None]:
+def _answer_lookup(status: Status, session: Mapping[str, Any]) -> Generator[JobRequest | LookupCall, Any, None]:
     """If a job needs facts, let the client look them up, and send them or the error to the agent API."""
     if (lookup := status.lookup) is None:
         return
     names = "topic", "payload", "on_behalf_of", "is_user_authenticated", "timeout_sec"
     request = partial(build_job_request, status.job_id, "POST", "/facts", lookup_id=lookup["lookup_id"])
+    if signed_request := session.get("signed_request"):
+        request = partial(request, session={"signed_request": signed_request})
     try:
         facts = yield LookupCall(status.job_id, **{name: lookup[name] for name in names})
     except Exception as error:  # noqa: BLE001  # only the reviewer reads it, because it may quote a customer's record
-        LOGGER.warning("job `%s`: its lookup has failed, so a person is asked: %s", status.job_id, type(error).__name__)
+        LOGGER.warning("job `%s`: its lookup has failed: %s", status.job_id, type(error).__name__)
         yield request(error=f"{type(error).__name__}: {error}"[:ERROR_CHARS_MAX])
         return
     try:
@@ -254,8 +257,8 @@ def obtain_permission(
         start_params["payload"] = payload
     if topic is not None:
         start_params["topic"] = topic
-    folders = select_folders(submission or {"session": session})
-    resume_params = start_params | ({"session": folders} if folders else {})
+    start_session = select_start_session(submission or {"session": session})
+    resume_params = start_params | ({"session": start_session} if start_session else {})
     try:
         if submission is None:
             status = yield build_job_request(
@@ -267,7 +270,7 @@ def obtain_permission(
                 body["payload_types"] = types if len(json.dumps(types)) <= TYPES_CHARS_MAX else OPAQUE
             status = yield JobRequest("POST", "/v1/jobs", body)
         while budget.should_ask_again(status):
-            yield from _answer_lookup(status)
+            yield from _answer_lookup(status, start_session)
             wait_sec = budget.compute_wait_sec(status)
             status = yield build_job_request(status.job_id, "POST", "/start", wait_sec=wait_sec, **resume_params)
     except (Exception, GeneratorExit):

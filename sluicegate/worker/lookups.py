@@ -57,9 +57,11 @@ class Question(NamedTuple):
         return self.record.timestamp_ms + self.lookup.timeout_ms
 
     @property
-    def share(self) -> tuple[str, str, str]:
-        """What the questions that compete for a share of the slots have in common."""
-        return self.lookup.agent_id, self.lookup.scanner, "" if self.lookup.scanner else self.lookup.topic
+    def share(self) -> tuple[str, ...]:
+        """What the questions that compete for a share of the slots have in common. A claimed user has no share."""
+        lookup = self.lookup
+        user = "" if lookup.user_source == "agent" else lookup.on_behalf_of or ""
+        return lookup.agent_id, user, lookup.scanner, "" if lookup.scanner else lookup.topic
 
 
 def plan_call(lookup: Lookup, payload: object, handlers: Handlers, time_left_sec: float) -> tuple[CallMessage, Start]:
@@ -115,8 +117,9 @@ class LookupRunner:
         handlers: The registered functions.
         keys: The worker's keyring, which must ask `find_voucher` for its vouchers.
         events: Builds and signs the answers.
-        slots: How many functions run at once. Each agent may run one call of each function beyond that, up to twice
-            this number and four more, so that one agent's slow lookups do not make those of the others late.
+        slots: How many functions run at once. Each agent and each authenticated user may run one call of each
+            function beyond that, up to twice this number and four more, so that their slow lookups do not make those
+            of the others late.
         clock_ms: Returns the time in ms since the epoch.
     """
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate import Call
+from sluicegate import Call, Session
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.testing import Gate
 
@@ -134,3 +134,30 @@ def test_lookups_and_jobs_run_while_time_advances() -> None:
     gate.resume()
     gate.advance(minutes=5)
     assert job.state == "succeeded"
+
+
+THREAT = "My lawyer will sue you."
+
+
+@pytest.mark.parametrize("topic", ["job.copy", "job.workflow.report"])
+@pytest.mark.parametrize(
+    ("message", "state"), [(THREAT, "waiting"), (THREAT + " Really." * 4_000, "waiting"), ("Hello", "sent")]
+)
+def test_a_rule_about_the_incoming_message_reaches_a_workflows_steps(topic: str, message: str, state: str) -> None:
+    """A message that is too long to be recorded in full may have had the threat in its beginning."""
+    legal = "{match: {topics: [job.copy], risk_tags: [message_legal_threat]}, decision: require_approval}"
+    gate, sent = make_gate(flow=FLOW, rules=f"rules: [{legal}, {{match: {{topics: ['*']}}, decision: allow}}]"), []
+    gate.handles("job.read")(lambda _: {})
+    gate.handles("job.copy")(lambda _: sent.append("sent"))
+    job = gate.submit(topic, {}, correlation_id="chat", session=Session(request=message))
+    assert [*sent, *(["waiting"] if job.request else [])] == [state]
+
+
+def test_a_workflows_step_never_trusts_the_message() -> None:
+    """The agent that starts a run cannot make a recipient known to a step by reporting it."""
+    action = "actions: [{topics: [job.read], targets: {to: email}, request_from: [adapter]}]"
+    held = "{match: {risk_tags: [unknown_target, message_legal_threat]}, decision: require_approval}"
+    gate = make_gate(flow=FLOW, actions=action, rules=f"rules: [{held}, {{match: {{topics: ['*']}}, decision: allow}}]")
+    job = gate.submit("job.workflow.report", {"to": "eve@example.com"}, session=Session(request="Mail eve@example.com"))
+    assert job.request is not None
+    assert (job.request.topic, job.request.is_session_trusted) == ("job.read", False)

@@ -140,11 +140,12 @@ export class Client {
 
   async #runLifecycle(jobId, submission, run, { topic, waitSec = WAIT_SEC, enforces = [], lookup, signal }) {
     const claim = crypto.randomUUID();
-    const deadline = nowSec() + waitSec;
+    let deadline = nowSec() + waitSec;
     const remainingSec = () => Math.max(0, Math.min(POLL_SEC_MAX, deadline - nowSec()));
     // A check needs no person, so a call waits for it even without time left. The agent API holds each such request.
     let checkedUntil;
     const hasTime = ({ state }) => {
+      if (state === "checking") deadline = nowSec() + waitSec; // the wait begins when the check has ended
       checkedUntil = state === "checking" ? (checkedUntil ?? nowSec() + CHECK_SEC_MAX) : undefined;
       return checkedUntil ? nowSec() < checkedUntil : remainingSec() > 0;
     };
@@ -153,8 +154,8 @@ export class Client {
     // The log may hold only the hash of a large argument, so each request has the payload.
     const types = [];
     const payload = own.submission && described(own.submission.payload ?? {}, types);
-    // With these, the agent API refuses a job that was judged for other folders.
-    const session = foldersOf(submission?.session ?? conversations.getStore()?.session);
+    // With these, the agent API refuses a job that was judged for other folders, or belongs to another user.
+    const session = startSessionOf(submission?.session ?? conversations.getStore()?.session);
     const start = (path, more) => this.#send("POST", path, { topic, session, ...more, payload, claim, wait_sec: remainingSec() }, { signal });
     let status, answer;
     try {
@@ -261,8 +262,10 @@ const nowSec = () => performance.now() / 1000;
 const matches = (pattern, topic) => new RegExp(`^${pattern.replace(/[^\w*]/g, "\\$&").replaceAll("*", ".*")}$`).test(topic);
 const whenAborted = (signal) => new Promise((_, reject) => signal.addEventListener("abort", () => reject(signal.reason)));
 const pathOf = (jobId, step = "") => `/v1/jobs/${encodeURIComponent(jobId)}${step}`;
-const foldersOf = ({ workspace, cwd, more_folders } = {}) =>
-  [workspace, cwd, more_folders].every((value) => value === undefined) ? undefined : { workspace, cwd, more_folders };
+const startSessionOf = ({ workspace, cwd, more_folders, signed_request } = {}) => {
+  const session = { workspace, cwd, more_folders, signed_request };
+  return Object.values(session).every((value) => value === undefined) ? undefined : session;
+};
 const interruption = (type, message) => outcome({ error: { type, message } }, { succeeded: false, interrupted: true });
 
 const LOCAL_HOST = /^((.+\.)?localhost\.?|127(\.\d+){3}|0\.0\.0\.0|\[::1?\])$/;

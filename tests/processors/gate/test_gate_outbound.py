@@ -12,6 +12,7 @@ from sluicegate.api.catalogue import Catalogue
 from sluicegate.grants.lookups import fail
 from sluicegate.policies.snapshot.load import parse_bundle
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.errors import KeyErased
 from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import SALT_BYTES
 from sluicegate.schemas.session import Session
@@ -121,11 +122,11 @@ def test_the_companys_and_the_recipients_contact_details_are_no_findings(tmp_pat
 THREAT = "Pay me, or you will hear from my lawyer."
 
 
-def mail_in_reply(world: LookupWorld, request: str) -> str:
+def mail_in_reply(world: LookupWorld, request: str, topic: str = MAIL) -> str:
     job_id = f"job-{world.numbers + 1}"
     key_id = job_key(TENANT, "deployer", world.log.clock_ms, job_id).text
     session = world.keys.seal(json.dumps({"request": request}).encode(), bytes(SALT_BYTES), key_id)
-    return world.mail("We are sorry.", session=session)
+    return world.send(topic, {"to": "ann@example.com", "body": "We are sorry."}, session=session)
 
 
 def test_a_rule_tests_the_incoming_message(tmp_path: Path) -> None:
@@ -140,14 +141,34 @@ def test_a_rule_tests_the_incoming_message(tmp_path: Path) -> None:
     world.check_evidence()
 
 
+def test_the_log_verifies_when_a_workflows_step_has_its_callers_message(tmp_path: Path) -> None:
+    """The step's copy of the message is erased with the call."""
+    legal = rule("legal", "require_approval", {"risk_tags": ["message_legal_threat"]}, topic=MAIL)
+    flow = {"name": "flow", "trigger": "go", "steps": {"mail": {"type": "action", "topic": MAIL}}}
+    world = LookupWorld(tmp_path, rules=[legal, rule("all", "allow", topic="job.*")], flow=flow)
+    job = mail_in_reply(world, THREAT, "job.workflow.flow")
+    (request,) = world.events("approval.requests", ev.ApprovalRequest)
+    assert request.session is not None
+    assert THREAT.encode() in world.keys.open(request.session)[0]
+    world.check_evidence()
+    world.erase(job)
+    world.check_evidence()
+    with pytest.raises(KeyErased):
+        world.keys.open(request.session)
+
+
 def test_the_agent_api_passes_on_a_message_that_a_rule_tests() -> None:
     """It drops the user's words wherever the policy does not need them."""
     legal = rule("legal", "require_approval", {"risk_tags": ["message_legal_threat"]}, topic=MAIL)
     files = {"rules.yaml": json.dumps({"rules": [legal, rule("refund", "allow")]})}
+    files["flow.yaml"] = json.dumps(
+        {"name": "flow", "trigger": "go", "steps": {"a": {"type": "action", "topic": MAIL}}}
+    )
     catalogue = Catalogue(json.dumps(parse_bundle(files).documents))
     session = Session(request=THREAT + " Really." * 1000, signed_request="a.b.c")
     assert catalogue.reads_requests
     assert catalogue.select_needed(MAIL, session, ()) == session
+    assert catalogue.select_needed("job.workflow.flow", session, ()) == session
     assert catalogue.select_needed(REFUND, session, ()) == Session()
 
 
