@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
 from sluicegate.scanners import PromiseScanner
 from sluicegate.testing import Gate, Job
