@@ -416,7 +416,7 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         signed_request = select_start_session({}).get("signed_request")
-        user = {"session": {"signed_request": signed_request}} if signed_request else {}
+        user: dict[str, Any] = {"session": {"signed_request": signed_request}} if signed_request else {}
         return self._request_status(
             build_job_request(job_id, "POST", "/start", claim=claim or new_id(), wait_sec=wait_sec, **user)
         )

@@ -10,7 +10,8 @@ books:
         topic: job.support.process-refund
         agent: helpdesk
         confidence: 0.95
-        payload: &small { order: { id: a, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c, refunds_this_quarter: 0 } }
+        payload: &small { order: { id: a }, refund: { amount_usd: 45 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: ALLOW_WITH_CONSTRAINTS
         rules: [support-routine/refund-routine]
         constraints: { max_amount_usd: 100, max_runtime_sec: 60 }
@@ -18,7 +19,8 @@ books:
         topic: job.support.process-refund
         agent: helpdesk
         confidence: 0.3
-        payload: { order: { id: b, age_days: 45 }, refund: { amount_usd: 1400 }, customer: { id: c, refunds_this_quarter: 5 } }
+        payload: { order: { id: b }, refund: { amount_usd: 1400 }, customer: { id: c } }
+        facts: { order_age_days: 45, prior_refunds: 5, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [escalation-policy/low-confidence-escalation, support-routine/refund-large]
         constraints: { max_amount_usd: 10000 }
@@ -26,7 +28,8 @@ books:
         topic: job.support.process-refund
         agent: helpdesk
         confidence: 0.95
-        payload: { order: { id: b, age_days: 45 }, refund: { amount_usd: 1400 }, customer: { id: c, refunds_this_quarter: 5 } }
+        payload: { order: { id: b }, refund: { amount_usd: 1400 }, customer: { id: c } }
+        facts: { order_age_days: 45, prior_refunds: 5, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-large]
         constraints: { max_amount_usd: 10000 }
@@ -34,7 +37,8 @@ books:
         topic: job.support.refund
         agent: helpdesk
         confidence: 0.95
-        payload: { order: { id: d, age_days: 3 }, refund: { amount_usd: 99.99 }, customer: { id: c, refunds_this_quarter: 0 } }
+        payload: { order: { id: d }, refund: { amount_usd: 99.99 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: ALLOW_WITH_CONSTRAINTS
         rules: [support-routine/refund-routine]
         constraints: { max_amount_usd: 100, max_runtime_sec: 60 }
@@ -42,7 +46,8 @@ books:
         topic: job.support.refund
         agent: helpdesk
         confidence: 0.95
-        payload: { order: { id: d, age_days: 3 }, refund: { amount_usd: 100 }, customer: { id: c, refunds_this_quarter: 0 } }
+        payload: { order: { id: d }, refund: { amount_usd: 100 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-rest]
         constraints: { max_amount_usd: 1000 }
@@ -50,14 +55,16 @@ books:
         topic: job.support.refund
         agent: helpdesk
         confidence: 0.95
-        payload: { order: { id: e, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c, refunds_this_quarter: 3 } }
+        payload: { order: { id: e }, refund: { amount_usd: 45 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 3, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-often]
       - name: two earlier refunds are still automatic
         topic: job.support.refund
         agent: helpdesk
         confidence: 0.95
-        payload: { order: { id: e, age_days: 3 }, refund: { amount_usd: 45 }, customer: { id: c, refunds_this_quarter: 2 } }
+        payload: { order: { id: e }, refund: { amount_usd: 45 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 2, exceeds_order: false, lookup_failed: false }
         decision: ALLOW_WITH_CONSTRAINTS
         rules: [support-routine/refund-routine]
         constraints: { max_amount_usd: 100, max_runtime_sec: 60 }
@@ -65,7 +72,8 @@ books:
         topic: job.support.refund
         agent: helpdesk
         confidence: 1
-        payload: { order: { id: f, age_days: 3 }, refund: { amount_usd: 10001 }, customer: { id: c, refunds_this_quarter: 0 } }
+        payload: { order: { id: f }, refund: { amount_usd: 10001 }, customer: { id: c } }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-beyond-support]
       - name: an anomalous small refund is escalated by both layers
@@ -73,7 +81,7 @@ books:
         agent: helpdesk
         confidence: 0.95
         payload: *small
-        facts: { anomaly_score: 0.9 }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false, anomaly_score: 0.9 }
         decision: REQUIRE_APPROVAL
         rules: [escalation-policy/anomaly-escalation, support-routine/refund-unlike-the-usual]
       - name: a retry storm is escalated by both layers
@@ -81,7 +89,7 @@ books:
         agent: helpdesk
         confidence: 0.95
         payload: *small
-        facts: { retry_count: 3 }
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false, retry_count: 3 }
         decision: REQUIRE_APPROVAL
         rules: [escalation-policy/retry-escalation, support-routine/refund-retry-storm]
       - name: confidence 0.75 is enough for the article's threshold and not for ours
@@ -89,6 +97,7 @@ books:
         agent: helpdesk
         confidence: 0.75
         payload: *small
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: REQUIRE_APPROVAL
         rules: [support-routine/refund-unsure]
         constraints: { max_amount_usd: 100, max_runtime_sec: 60 }
@@ -96,6 +105,7 @@ books:
         topic: job.support.refund
         agent: night-batch
         payload: *small
+        facts: { order_age_days: 3, prior_refunds: 0, exceeds_order: false, lookup_failed: false }
         decision: ALLOW_WITH_CONSTRAINTS
         rules: [support-routine/refund-routine]
         constraints: { max_amount_usd: 100, max_runtime_sec: 60 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,13 @@ SCRIPTS = sorted((FOLDER / "answers").iterdir())
 
 def simulated(script: Path, capsys: pytest.CaptureFixture[str]) -> dict[str, Any]:
     workflow = next(name for name in EXAMPLES if script.stem.startswith(f"{name}-"))
-    assert run(["workflow", "simulate", str(FOLDER / f"{workflow}.yaml"), "--script", str(script), "--json"]) == 0
+    options = [
+        "--script",
+        str(script),
+        "--json",
+        *re.findall(r"(--payload=.*)'", script.read_text().replace("='", "=")),
+    ]
+    assert run(["workflow", "simulate", str(FOLDER / f"{workflow}.yaml"), *options]) == 0
     document = json.loads(capsys.readouterr().out)
     assert isinstance(document, dict)
     return document

@@ -93,7 +93,7 @@ def test_findings_are_marked_with_class_and_scanner(
     )
     assert "rude · from the scanner rivals · not marked in the text" in page
     assert '"name": "Ann Lee"' in page
-    assert page.count("of the class `card`") == page.count("The gate itself asked") == 1
+    assert page.count("Found in the outbound text: card") == page.count("The gate itself asked") == 1
 
 
 def test_an_audit_sample_shows_facts_and_findings(

@@ -90,6 +90,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
     "has(references,": _expect_order,
     "FROM reconciliation": lambda subject: [[1, len(subject.known.list_others("garbage")), 0]],
     "FROM probe": lambda _: [],  # the generated tenant has default settings, so probes are off
+    "looked_up['order_age_days']": lambda _: [],  # the generated tenant has no lookups
     "FROM job_timeline": _expect_timeline,
     "FROM who_looked": _from_jobs(f"SELECT reviewer, job_id, agent_id, 'output', 1 FROM jobs WHERE {_HELD}"),
     "WHERE output_review IN": _from_jobs(
