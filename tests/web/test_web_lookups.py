@@ -16,7 +16,7 @@ from sluicegate.cli.approvals.request import print_request
 from sluicegate.cli.audit.proof import _print_story
 from sluicegate.cli.output import Output
 from sluicegate.clients.desk.lookups import mark_findings
-from sluicegate.clients.desk.request import Request
+from sluicegate.clients.desk.request import Request, describe_lookup
 from sluicegate.grants.lookups import fail
 from sluicegate.processors.notify.notifications import NotificationBuilder
 from sluicegate.schemas import events as ev
@@ -174,6 +174,22 @@ def test_an_erasure_leaves_only_numbers_and_classes(
     assert "age_days 47" in refund
     assert "card · body" in letter
     assert not re.search("gold|lamp|Globex|Ann Lee", refund + letter)
+    assert "The lookup's error" not in refund
+
+
+def test_a_lookup_that_never_answers_is_explained(
+    world: LookupWorld, web_ui: WebUi, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without an answer there is no error to show, for example if nobody has registered the function."""
+    silent, failed = world.refund(None), world.refund(None)
+    world.answer(failed, fail("no such order"))
+    world.advance(2)
+    world.advance(11)
+    publish(world, web_ui, monkeypatch)
+    for job, is_explained in ((silent, True), (failed, False)):
+        request = find(web_ui, world, job)
+        for shown in (read_page(web_ui, f"/requests/{request.request_id}"), str(describe_lookup(request))):
+            assert ("may not be registered" in shown) is is_explained
 
 
 def test_any_place_that_a_scanner_names_can_be_shown() -> None:

@@ -34,7 +34,8 @@ class LookupTexts(msgspec.Struct, frozen=True, kw_only=True):
     """The part of a lookup's answer that is neither a number nor a boolean, as safe text.
 
     ``facts`` are the text facts by name. ``details`` and ``recipient`` are formatted JSON. ``error`` says why the
-    lookup has failed, or why its texts cannot be shown. The three are empty if the answer does not have them.
+    lookup has failed. The three are empty if the answer does not have them. If the texts cannot be decrypted, for
+    example after an erasure, ``details`` says so.
     """
 
     facts: dict[str, str] = {}
@@ -98,7 +99,7 @@ def decrypt_lookup_texts(sealed: Sealed | None, keys: Keyring) -> tuple[LookupTe
     except MalformedTexts as error:
         return LookupTexts(error=escape_text(str(error))), True
     except (SealingError, Unavailable) as error:
-        return LookupTexts(error=f"(cannot be shown: {escape_text(str(error))})"), False
+        return LookupTexts(details=f"(cannot be shown: {escape_text(str(error))})"), False
     facts = {escape_line(name): escape_text(text) for name, text in texts.get("facts", {}).items() if type(text) is str}
     problem = texts.get("error")
     shown = LookupTexts(

@@ -55,6 +55,7 @@ FLAG_NOTICE: Final = (
 )
 WITHHELD_NOTICE: Final = "You cannot read this request's content, because you may not decide it."
 LOOKUP_FAILED_NOTICE: Final = "The lookup has failed, so the rules could not check this job. Check the facts yourself."
+NO_LOOKUP_ERROR_NOTICE: Final = "No reason is known. The function may have taken too long, or may not be registered."
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 
 
@@ -317,6 +318,11 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the job's lookup has raised an error, has not answered, or has left out a fact."""
         return LOOKUP_FAILED in self.facts and self.facts[LOOKUP_FAILED][0] is not False
 
+    @property
+    def is_lookup_failure_unexplained(self) -> bool:
+        """Whether the job's lookup has failed without an error message, as it does if it never answers."""
+        return self.has_lookup_failed and self.whole and not self.lookup_texts.error
+
     def held_by(self, person: str) -> bool:
         """Check whether a person has claimed the request.
 
@@ -402,7 +408,7 @@ def describe_lookup(request: Request) -> list[tuple[str, str]]:
     lines += [f"{name}: {json.dumps(text, ensure_ascii=False)}" for name, text in texts.facts.items()]
     sections = {
         "warning": LOOKUP_FAILED_NOTICE if request.has_lookup_failed else "",
-        "the lookup's error": texts.error,
+        "the lookup's error": NO_LOOKUP_ERROR_NOTICE if request.is_lookup_failure_unexplained else texts.error,
         f"looked-up facts ({origin})": "\n".join(lines),
         f"details ({origin})": texts.details,
         f"the recipient's own data ({origin})": texts.recipient,
