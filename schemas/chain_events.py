@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 
 from sluicegate.schemas.approval_events import IdenticalCall
-from sluicegate.schemas.lookup_events import Lookup
+from sluicegate.schemas.lookup_events import EarlierJob, Lookup
 from sluicegate.schemas.records import AgentId, Ancestor, Event, FreedOutcome, JobId, Level, Parents
 
 CallHash = Annotated[str, "the `call_hash` that the job would have if the earlier agent had submitted it"]
@@ -51,6 +51,7 @@ class ChainAnswer(msgspec.Struct, kw_only=True):
     level: Level | None = None
     denials: Annotated[list[InheritedDenial], "the denials that stand for this agent's ancestors"] = []
     is_paused: Annotated[bool, "whether the gate itself has paused the agent"] = False
+    earlier_jobs: Annotated[list[EarlierJob], "for the scanners of a step: the jobs of its starter's conversation"] = []
 
 
 class DenialChange(msgspec.Struct, kw_only=True):
@@ -70,8 +71,15 @@ class FreedJob(msgspec.Struct, kw_only=True):
     outcome: FreedOutcome
 
 
+class StepProgress(msgspec.Struct, kw_only=True):
+    """A workflow's job has been granted or has ended, which scanners must know in the conversation of its starter."""
+
+    starter: Ancestor
+    job: EarlierJob
+
+
 class RelayEvent(Event, kw_only=True):
-    """A message about a job or a run for the state of another key. It has one of its last five fields."""
+    """A message about a job or a run for the state of another key. It has one of its last six fields."""
 
     job_id: Annotated[JobId, "id of the job that was handed on; empty for a run"]
     agent_id: AgentId
@@ -81,6 +89,7 @@ class RelayEvent(Event, kw_only=True):
     answer: ChainAnswer | None = None
     denial: DenialChange | None = None
     freed: FreedJob | None = None
+    progress: StepProgress | None = None
     scan: Annotated[Lookup | None, "from output review: a question that the gate passes on to a scanner"] = None
 
 

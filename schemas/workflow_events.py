@@ -68,7 +68,8 @@ class RunGranted(Event, kw_only=True):
     user_source: UserSource = "agent"
     correlation_id: CorrelationId | None = None
     ancestors: Annotated[list[Ancestor], "the agents and users from which the job was handed on"] = []
-    session: Annotated[Sealed | None, "the job's session, whose message the rules of the steps can test"] = None
+    session: Annotated[Sealed | None, "the job's session, with the message that the steps' reviewers see"] = None
+    message_tags: Annotated[list[str], "the job's tags about its incoming message, which its steps get too"] = []
 
 
 class RunCommand(Event, kw_only=True):

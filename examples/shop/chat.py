@@ -55,7 +55,8 @@ class Chat:
 
     def say(self, message: str) -> None:
         """Give the agent a message, and let it work until it answers or has to wait for a person."""
-        self._message = message
+        # Sign all that the user has written, because a legal threat in an earlier message still counts.
+        self._message = f"{self._message}\n{message}".strip()
         self._invoke({"messages": message})
 
     def resume(self) -> None:

@@ -299,11 +299,15 @@ class CompiledPolicy:
         return bool(self._message_tags)
 
     def list_message_tags(self, topic: str) -> set[str]:
-        """Return the tags for phrases in the incoming message that the policy tests on this topic."""
+        """Return the tags for phrases in the incoming message that the policy tests on this topic.
+
+        The call of a workflow is read for all of them, because its run hands them to its steps.
+        """
         return {
             tag
             for match, tag in self._message_tags
-            if match.matches_topic(topic) and tag.removeprefix(MESSAGE_TAG) in self.output_policy.phrase_classes
+            if (match.matches_topic(topic) or topic in self.workflows.topics)
+            and tag.removeprefix(MESSAGE_TAG) in self.output_policy.phrase_classes
         }
 
     def get_message(self, rules: Iterable[RuleRef], facts: Mapping[str, FactValue]) -> str:

@@ -74,7 +74,7 @@ def find_claimed_tags(action: Action, agent_id: str, given: Iterable[str], deriv
     """
     of_message = frozenset(tag for tag in derived if tag.startswith(MESSAGE_TAG)).difference(action.risk_tags)
     if agent_id.startswith(WORKFLOW):
-        return of_message
+        return of_message | {tag for tag in given if tag.startswith(MESSAGE_TAG) and tag not in action.risk_tags}
     reported = [CONFINED] if action.pool == AGENT_POOL else []
     return frozenset(given).difference(action.risk_tags, derived, reported) | of_message
 

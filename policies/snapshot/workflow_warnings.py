@@ -6,7 +6,10 @@ agent can then submit the transfer itself. These checks need the compiled policy
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Iterator, Mapping
+from typing import Final
 
 from sluicegate.files.faults import Fault
 from sluicegate.files.reading import read_source
@@ -31,11 +34,15 @@ from sluicegate.policies.snapshot.workflow_approvers import (
 )
 from sluicegate.policies.workflows.graph import find_unlocked_actions, iter_possible_runs
 from sluicegate.policies.workflows.library import load_definition
+from sluicegate.policies.workflows.when import parse
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW
 from sluicegate.schemas.records import Ask
 
 _Warning = tuple[Step, str, str]
 """A step, what is wrong with it, and how to fix that."""
+_PLAIN_PATH: Final = re.compile(r"[\w.\[\]-]+")
+_SAMPLE_VALUES: Final = ("1980-02-03", "X1234567", "483", "4 Mill Lane", "2025550143", "kq83hZ0pLw7vRt52")
+"""Values that only the name of their field marks as personal or secret."""
 
 
 def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fault]:
@@ -49,7 +56,11 @@ def find_workflow_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fau
     for name in policy.workflows.names:
         definition = load_definition(policy.workflows.to_json(name), name)
         warnings = *_iter_skippable(policy, definition), *_iter_unstaffed(policy, desk, definition)
-        for step, message, fix in (*warnings, *_iter_unanswered(policy, definition)):
+        for step, message, fix in (
+            *warnings,
+            *_iter_unanswered(policy, definition),
+            *_iter_renamed(policy, definition),
+        ):
             source = read_source(files[step.workflow], texts[files[step.workflow]])
             source.add_fault(("steps", step.name.rpartition(".")[2]), message, fix, at_key=True, severity="warning")
             faults += [fault for fault in source.faults if fault not in faults]
@@ -62,6 +73,21 @@ def _iter_unanswered(policy: CompiledPolicy, definition: Definition) -> Iterator
         if lookup is not None and lookup.pool == AGENT_POOL:
             message = f"the lookup of `{step.topic}` always fails here, because a workflow has no application"
             yield step, message, "remove `lookup_by: application` from the action, so that a worker answers"
+
+
+def _iter_renamed(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:
+    """Yield the fields that review would find under their own name, but not under the name that `output` gives them."""
+
+    def passes(topic: str, name: str, value: str) -> bool:
+        return policy.review_output(json.dumps({name: value}).encode(), topic, "").decision == "ALLOW"
+
+    for step in definition.steps.values():
+        for name, expression in (step.output or {}).items():
+            paths = parse(expression.text).paths if _PLAIN_PATH.fullmatch(expression.text.strip()) else ()
+            old = str(paths[0][-1]) if paths else name
+            if any(passes(step.topic, name, value) and not passes(step.topic, old, value) for value in _SAMPLE_VALUES):
+                message = f"output review finds `{old}` by its name, and would release it under the name `{name}`"
+                yield step, message, "keep the field's name in `output`, or leave the field out"
 
 
 def _iter_skippable(policy: CompiledPolicy, definition: Definition) -> Iterator[_Warning]:

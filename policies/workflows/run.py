@@ -74,6 +74,8 @@ class StepState(msgspec.Struct, kw_only=True, omit_defaults=True):
     """For an action: a worker was lost while it ran, and no repeat has succeeded."""
     review_step: str | None = None
     """For a condition that is ``held``: the approval step that it waits for."""
+    message: str = ""
+    """What the rules of the latest decision about its job let the model tell the user."""
 
 
 class Run(msgspec.Struct, kw_only=True, omit_defaults=True):

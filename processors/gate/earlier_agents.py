@@ -28,6 +28,7 @@ from sluicegate.processors.base.chains import (
     split_parent,
 )
 from sluicegate.processors.gate import identical_calls, trust
+from sluicegate.processors.gate.conversation_jobs import list_jobs
 from sluicegate.processors.gate.cross_agent import wait_for_input
 from sluicegate.processors.gate.read import Content, hash_call_as
 from sluicegate.processors.gate.state import GateContext, JobEntry, is_paused_by_gate, load_job, save_job, timer_name
@@ -79,6 +80,9 @@ def answer_question(ctx: GateContext, event: Relayed, question: ChainQuestion) -
         scratch = ctx.build_scratch()  # loading a level can apply a command, which is left to the agent's own next job
         answer.level, answer.is_paused = trust.get_level(scratch, question.topic), is_paused_by_gate(scratch)
         answer.denials = identical_calls.list_inherited(ctx, question.call_hash, chain.ancestors)
+        starter = next((ancestor for ancestor in question.ancestors if ancestor.is_verified), None)
+        if starter is not None and ctx.control.policy.get_action(question.topic).scanners:
+            answer.earlier_jobs = list_jobs(ctx, get_user(starter), starter.correlation_id)
     ctx.note("chain", f"asked about for `{event.agent_id}`", None, ctx.key)
     reply = Relay(job_id=event.job_id, agent_id=event.agent_id, origin=question.reply_to, to_key=question.reply_key)
     send_relay(ctx, replace(reply, answer=answer))
@@ -104,6 +108,7 @@ def ask_next_round(
         levels = {answer.agent_id: answer.level for answer in inquiry.answers}
         unique = (denial for index, denial in enumerate(denials) if denial not in denials[:index])
         job.chain = Chain(chain.ancestors, (), levels, tuple(unique))
+        job.starters_jobs = [one for answer in inquiry.answers for one in answer.earlier_jobs]
         return False
 
     pending = wait_for_input(ctx, intent, job, reading)

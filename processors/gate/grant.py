@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from sluicegate.policies.documents.output import MESSAGE_TAG
 from sluicegate.policies.people.requests import AMOUNT
 from sluicegate.policies.rules.actions import Action
 from sluicegate.processors.base.chains import get_starter
@@ -169,7 +170,8 @@ def _choose_route(ctx: GateContext, grant: Grant) -> tuple[str, str]:
 
 def _to_run_grant(grant: Grant, intent: Intent, job: JobEntry) -> RunGranted:
     shared = {name: getattr(grant, name) for name in RunGranted.__struct_fields__ if name in Grant.__struct_fields__}
-    return RunGranted(**shared | {"ancestors": [*job.chain.ancestors], "session": intent.session})
+    tags = [tag for tag in job.judged.tags if tag.startswith(MESSAGE_TAG)]
+    return RunGranted(**shared | {"ancestors": [*job.chain.ancestors], "session": intent.session, "message_tags": tags})
 
 
 def _open_attempt(ctx: GateContext, job: JobEntry, grant: Grant, action: Action) -> None:

@@ -40,6 +40,7 @@ from sluicegate.schemas.events import (
     Closed,
     ConfirmationAnswer,
     DecisionKind,
+    EarlierJob,
     Fact,
     Held,
     Intent,
@@ -416,6 +417,8 @@ class JobEntry(_KeptWhenClosed, kw_only=True, omit_defaults=True):
     """The reason of a withdrawal that waits for a request or an attempt to end; empty if it gave no reason."""
     pending: PendingJudgement | None = None
     lookups: Lookups | None = None
+    starters_jobs: list[EarlierJob] = []
+    """For the scanners of a step: the jobs of the conversation in which its run was started."""
     counted: Counted = msgspec.field(default_factory=Counted)
     judged: Judged = msgspec.field(default_factory=Judged)
     approval: Approval = msgspec.field(default_factory=Approval)

@@ -422,6 +422,9 @@ def on_relayed(ctx: GateContext, event: Relayed) -> None:
         _on_chain_answer(ctx, event.job_id, event.answer)
     elif event.scan is not None:
         lookups.forward_scan(ctx, event.scan)
+    elif event.progress is not None:
+        ctx.note("chain", f"a job of `{event.agent_id}` counts in a conversation", None, ctx.key)
+        conversation_jobs.record_step(ctx, event.progress)
     elif event.freed is not None:
         ctx.note("chain", f"a job of `{event.agent_id}` counts for a promotion", None, ctx.key)
         trust.count_freed_job(ctx, f"{event.agent_id}/{event.job_id}", event.freed)

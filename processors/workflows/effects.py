@@ -151,7 +151,7 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
         agent_id=agent_id,
         agent_version=ENGINE_VERSION,
         topic=step.topic,
-        risk_tags=list(step.risk_tags),
+        risk_tags=_list_tags(loaded, step),
         payload=parts.payload,
         job_hash=parts.job_hash,
         context=parts.context,
@@ -177,6 +177,12 @@ def _submit_action(loaded: LoadedRun, machine: RunStateMachine, act: SubmitActio
     ctx.send(INTENTS, agent_id, intent, derive_id("intent", agent_id, job_id, intent.job_hash))
 
 
+def _list_tags(loaded: LoadedRun, step: Step) -> list[str]:
+    """Return a step's risk tags, and those tags of its run's incoming message that the policy tests on its topic."""
+    inherited = loaded.ctx.control.policy.list_message_tags(step.topic).intersection(loaded.start.message_tags)
+    return [*step.risk_tags, *sorted(inherited.difference(step.risk_tags))]
+
+
 def _merge_constraints(loaded: LoadedRun, step: Step) -> dict[str, Any]:
     """Return a step's constraints, tightened by those of the job that has started the run. Raises ConstraintError."""
     inherited = {} if loaded.start.job is None else msgspec.json.decode(loaded.start.job.constraints)
@@ -199,9 +205,9 @@ def build_intent_parts(loaded: LoadedRun, step: Step, agent_id: str, job_id: str
 
     Raises ExpressionError if a value is missing, redacted or erased.
     """
-    control, tags = loaded.ctx.control, list(step.risk_tags)
+    control, tags = loaded.ctx.control, _list_tags(loaded, step)
     payload = loaded.values.build_payload(loaded.run, step)
-    if any(text == REDACTED for _, text in iter_strings(payload)):  # the starter may pass on what was hidden from it
+    if any(REDACTED in text for _, text in iter_strings(payload)):  # the starter may pass on what was hidden from it
         raise ExpressionError(f"it has `{REDACTED}` in place of a value; start the run with the real value")
     content = to_json(payload)
     cap = control.settings.payload_bytes_max - SALT_BYTES

@@ -16,7 +16,7 @@ from typing import Any, Final
 import msgspec
 
 from sluicegate.policies.documents.definition import ExpressionError
-from sluicegate.policies.workflows.run import EndRun
+from sluicegate.policies.workflows.run import EndRun, Run
 from sluicegate.processors.outputs.state import RUN_LEASE_MS
 from sluicegate.processors.workflows.state import CLEANUP_TIMER, CallingJob, LoadedRun, RunContext, to_json
 from sluicegate.schemas.errors import SealingError
@@ -54,7 +54,7 @@ def end_run(loaded: LoadedRun, effect: EndRun) -> None:
     last_step = loaded.values.find_last_step(loaded.run, None) if effect.outcome == "completed" else None
     output = None if last_step is None else ctx.control.read_sealed(seal_result, loaded, last_step)
     if start.job is not None:
-        output = output or ctx.control.read_sealed(seal_output, ctx, start.trigger, _describe_end(ctx, effect))
+        output = output or ctx.control.read_sealed(seal_output, ctx, start.trigger, _describe_end(loaded.run, effect))
         _send_result(loaded, start.agent_id, start.job, output)
     elif output is not None:
         result_id = to_result_id(ctx.key)
@@ -90,10 +90,12 @@ def record_end(loaded: LoadedRun, review: RunOutputReviewed | None) -> None:
     ctx.set_timer(f"{CLEANUP_TIMER}/0/", ctx.at_ms + ctx.control.settings.idempotency_window_sec * 1000)
 
 
-def _describe_end(ctx: RunContext, effect: EndRun) -> dict[str, Any]:
+def _describe_end(run: Run, effect: EndRun) -> dict[str, Any]:
     if effect.outcome == "completed":
         return NO_RESULT
     message = f"{_ENDINGS[effect.outcome]} Its earlier steps may have run."
+    for text in dict.fromkeys(step.message for step in run.steps.values() if step.outcome == "denied" and step.message):
+        message += f' You may tell the user: "{text}"'
     return {"error": {"type": f"Run{effect.outcome.title()}", "message": message}}
 
 

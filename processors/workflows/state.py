@@ -71,6 +71,8 @@ class RunStart(msgspec.Struct, kw_only=True):
     job: CallingJob | None = None
     session: Sealed | None = None
     """The session of that job, which has the user's message."""
+    message_tags: tuple[str, ...] = ()
+    """What the gate has found in that job's incoming message, whether an adapter or a lookup has supplied it."""
 
 
 class StepResult(msgspec.Struct):

@@ -188,6 +188,7 @@ def _begin_run(ctx: RunContext, event: Trigger | RunGranted, ancestors: tuple[An
         correlation_id=event.correlation_id,
         job=job,
         session=None if isinstance(event, Trigger) else event.session,
+        message_tags=() if isinstance(event, Trigger) else tuple(event.message_tags),
     )
     definition = load_definition(start.documents, name)
     ctx.journal(
@@ -440,6 +441,7 @@ def _on_refused(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt:
 
 
 def _on_decision(machine: RunStateMachine, loaded: LoadedRun, name: str, attempt: int, event: Decision) -> bool:
+    loaded.run.steps[name].message = event.message
     if event.decision == "DENY":
         return machine.failed(name, attempt, "denied", event.reason)
     loaded.ctx.note("request", event.request_id or "", event.job_id)

@@ -74,16 +74,10 @@ class Catalogue:
 
     def keeps_request(self, topic: str) -> bool:
         """Return whether a job carries the user's request. Probes and models need it, even if no rule trusts it."""
-        if self._tests_message(topic):
+        if bool(self.policy.list_message_tags(topic)):
             return True
         sources = self.policy.get_action(topic).request_from
         return ADAPTER in sources if sources else self._measures_reviewers
-
-    def _tests_message(self, topic: str) -> bool:
-        """Whether a rule may test the user's words on this topic, or on a step of the workflow that it starts."""
-        if topic in self.policy.workflows.topics:
-            return self.policy.tests_messages
-        return bool(self.policy.list_message_tags(topic))
 
     def select_needed(self, topic: str, session: Session, run_folders: tuple[str, ...]) -> Session:
         """Return only the parts of a session that matter for a topic, so that the log keeps no needless text of users.
@@ -93,7 +87,7 @@ class Catalogue:
         action = self.policy.get_action(topic)
         has_targets = action.targets or any(entry.kind in ("shell", "fetch_url") for _, entry in action.effects)
         has_paths = action.effects or action.text_facts
-        tests_message = self._tests_message(topic)
+        tests_message = bool(self.policy.list_message_tags(topic))
         needs_whole_request = has_targets or self._measures_reviewers or tests_message
         needs_signed_request = tests_message or (needs_whole_request and action.request_from)
         if needs_whole_request:

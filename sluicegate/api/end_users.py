@@ -58,14 +58,17 @@ def choose_user(policy: CompiledPolicy, agent_id: str, params: Submission | Call
 
 
 def find_signed_user(policy: CompiledPolicy, agent_id: str, params: Start | Facts) -> EndUser | None:
-    """Return the only user whose job a start may reach; None unless it has a signed request that names a user.
+    """Return the only user whose job a start may reach; None if it has no signed request.
+
+    For a signed request that names nobody, or that cannot be read, return `NO_USER`. Such a start comes from a visitor
+    and not from the program itself, so it must not reach the jobs of signed users.
 
     A start names no conversation, and a run may be resumed late, so the signed request may be for any conversation and
     may have expired. Raises Declined if it is not valid otherwise.
     """
     signed_request = "" if params.session is None else params.session.signed_request
     if peek_user(signed_request) is None:
-        return None
+        return NO_USER if signed_request else None
     claims = json.loads(base64.urlsafe_b64decode(signed_request.split(".")[1] + "==="))
     return _verify_user(policy, agent_id, signed_request, claims.get("sub"), None)
 

@@ -375,6 +375,9 @@ async def _describe_lookup(ctx: RequestContext, job: TrackedJob, deadline: float
         await asyncio.sleep(min(RECHECK_SEC, deadline - time.monotonic()))  # no record says when the pause ends
         status.state, status.message = "paused", MESSAGES["paused"]
         return status
+    # After an approval, the gate also waits for the application to come back. That time is not the function's.
+    remaining_sec = max(0, record.timestamp_ms + lookup.timeout_ms - wall_clock.now_ms()) / 1000
+    terms = ctx.catalogue.policy.get_action(lookup.topic).lookup
     status.lookup = LookupRequest(
         lookup_id=lookup.lookup_id,
         topic=lookup.topic,
@@ -382,7 +385,7 @@ async def _describe_lookup(ctx: RequestContext, job: TrackedJob, deadline: float
         facts={fact.name: fact.kind for fact in lookup.facts},
         on_behalf_of=lookup.on_behalf_of,
         is_user_authenticated=get_user(lookup).is_authenticated,
-        timeout_sec=max(0, record.timestamp_ms + lookup.timeout_ms - wall_clock.now_ms()) / 1000,
+        timeout_sec=remaining_sec if terms is None else min(remaining_sec, terms.timeout_sec),
     )
     return status
 

@@ -57,6 +57,7 @@ DENIED_AGAIN: Final = (
     "This call has not run, because a reviewer has denied the same call in this conversation. Do not try it again, or "
     "in another way. Tell the user."
 )
+RUN_DENIED: Final = "This call has not completed, because a step of its workflow was denied."
 LOST: Final = (
     "This call started, but was cut off, so it may have taken effect. A person decides whether it runs again. Do not "
     f"repeat it. {_LATER_HINT}"
@@ -169,6 +170,8 @@ def describe_edits(edits: dict[str, Any]) -> str:
 def _add_outcome(status: JobStatus, outcome: Outcome) -> None:
     if status.state == "failed" and not status.has_run:
         status.message = MESSAGES["unknown"] if status.has_run is None else REFUSED
+    elif status.state == "failed" and status.run_by == "worker" and get_error_type(outcome.value) == "RunDenied":
+        status.message = RUN_DENIED
     status.output = outcome.value
     status.reason = outcome.reason
     status.review = _REVIEWS.get(outcome.review or "")

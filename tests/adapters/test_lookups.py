@@ -70,6 +70,7 @@ def test_a_resumed_run_looks_up_the_edited_call(api_tenant: ApiTenant, shop: Sho
 
     def lookup(call: LookupCall) -> dict[str, Any]:
         asked.append(call.payload["amount"])
+        assert call.timeout_sec <= 600, "after an approval, the function must not get the hour of its application"
         return look_up(call)
 
     run = shop.run(kind, OWN, lambda: json.dumps(facts()))

@@ -174,6 +174,16 @@ def test_a_start_needs_a_real_signature_but_not_a_current_one(site: Site) -> Non
     assert (answers[0].get("state"), answers[1].get("code")) == ("waiting", "invalid_request")
 
 
+@pytest.mark.parametrize("token", ["undefined", sign_user("bob")[:60], sign_user(None)], ids=["junk", "cut", "visitor"])
+def test_a_signed_request_without_a_user_reaches_no_signed_users_job(site: Site, token: str) -> None:
+    """Only a call without any signed request comes from the program itself. A visitor can resume their own job."""
+    session = {"signed_request": token}
+    anns, own = (site.submit("token", session=one)["job_id"] for one in ({"signed_request": sign_user("ann")}, session))
+    for suffix, body in (("start", {"wait_sec": 0}), ("facts", {"lookup_id": "l", "facts": {}})):
+        assert site.send("token", "POST", f"jobs/{anns}/{suffix}", session=session, **body).get("code") == "unknown_job"
+    assert site.send("token", "POST", f"jobs/{own}/start", wait_sec=0, session=session)["state"] == "waiting"
+
+
 def test_a_renewed_token_keeps_its_jobs_and_its_conversation(site: Site) -> None:
     """Replacing Ann's token leaves Bob's valid."""
     found = site.send("ann", "POST", "calls", **PAY | {"correlation_id": None})
@@ -256,10 +266,10 @@ def test_a_job_that_may_have_run_is_not_called_unknown_without_a_warning(site: S
         assert warning in str(site.send("token", "GET", f"jobs/{job_id}?wait_sec=0"))
 
 
-def publish_workflows(site: Site) -> None:
+def publish_workflows(site: Site, first_rule: str = "") -> None:
     flow = "{name: %s, trigger: %s, agents: [%s], steps: {pay: {type: action, topic: job.bank.pay}}}"
     flows = {f"{name}.yaml": flow % (name, name, agent) for name, agent in (("fee", "deployer"), ("wage", "other"))}
-    rules = "rules: [{id: all, match: {topics: ['job.*']}, decision: allow}]"
+    rules = f"rules: [{first_rule} {{id: all, match: {{topics: ['job.*']}}, decision: allow}}]"
     site.world.activate(policy_files(**flows, **{"actions.yaml": ACTIONS, "safety-policy.yaml": rules}))
 
 
@@ -288,3 +298,13 @@ def test_a_workflows_run_belongs_to_the_user_who_called_it(site: Site) -> None:
     site.world.follow()
     retried = site.submit("ann", topic="job.workflow.fee")
     assert (retried["job_id"], retried["output"]) == (anns, {"fee": 3})
+
+
+def test_the_model_gets_the_message_of_the_rule_that_has_denied_a_step(site: Site) -> None:
+    """It is not also told to check before it tries again."""
+    publish_workflows(site, "{match: {topics: [job.bank.pay]}, decision: deny, message: Only your own fees.},")
+    job_id = site.submit("ann", topic="job.workflow.fee")["job_id"]
+    site.world.follow()
+    status = site.send("ann", "GET", f"jobs/{job_id}?wait_sec=0")
+    assert 'You may tell the user: "Only your own fees."' in status["output"]["error"]["message"]
+    assert (status["state"], "before you try again" in status["message"]) == ("failed", False)

@@ -228,3 +228,20 @@ def test_a_workflows_step_cannot_ask_an_application(workspace: PolicyWorkspace, 
     answer, _ = write(workspace, to_texts(refund={"lookup_by": lookup_by}, flow=flow)).json("check", "p")
     warnings = [fault for fault in answer["faults"] if "a workflow has no application" in fault["message"]]
     assert len(warnings) == (lookup_by == "application")
+
+
+@pytest.mark.parametrize(
+    ("output", "warns"),
+    [
+        ("{n: result.internal_notes}", True),
+        ("{b: result.customer.date_of_birth}", True),
+        ("{birth_date: result.date_of_birth, id: result.order_id, noted: has(result.internal_notes)}", False),
+    ],
+)
+def test_a_step_that_renames_a_reviewed_field_gets_a_warning(
+    workspace: PolicyWorkspace, output: str, warns: bool
+) -> None:
+    """Review finds some values only by the name of their field, and it sees a run's result under the new names."""
+    step = f"{{type: action, topic: job.crm.read, output: {output}}}"
+    workspace.write("p/flow.yaml", f"{{name: read, trigger: read, steps: {{read: {step}}}}}")
+    assert ("under the name" in str(workspace.json("check", "p"))) is warns

@@ -10,6 +10,7 @@ import pytest
 from sluicegate import Call, Session
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.testing import Gate
+from tests.support.worlds.user_world import sign_user
 
 ALLOW = "rules: [{id: all, match: {topics: ['job.*']}, decision: allow}]"
 AMOUNT = "actions: [{topics: [job.pay], lookup: {amount_usd: number, score: number}}]"
@@ -151,6 +152,51 @@ def test_a_rule_about_the_incoming_message_reaches_a_workflows_steps(topic: str,
     gate.handles("job.copy")(lambda _: sent.append("sent"))
     job = gate.submit(topic, {}, correlation_id="chat", session=Session(request=message))
     assert [*sent, *(["waiting"] if job.request else [])] == [state]
+
+
+LEGAL = "{match: {topics: [job.copy], risk_tags: [message_legal_threat]}, decision: require_approval}"
+
+
+@pytest.mark.parametrize("topic", ["job.copy", "job.workflow.report"])
+@pytest.mark.parametrize("source", ["lookup", "failed lookup", "tag", "large signed request", "nowhere"])
+def test_a_message_from_any_source_holds_a_direct_call_and_a_step_alike(topic: str, source: str) -> None:
+    """The gate reads the call's message once, and the run hands the resulting tags to its steps."""
+    actions = f"actions: [{{topics: [{topic}], lookup: {{message: text}}}}]"
+    gate = make_gate(
+        flow=FLOW, actions=actions, rules=f"rules: [{LEGAL}, {{match: {{topics: ['*']}}, decision: allow}}]"
+    )
+    sent: list[str] = []
+    gate.handles("job.read")(lambda _: {})
+    gate.handles("job.copy")(lambda _: sent.append("sent"))
+    gate.lookup(topic)(lambda _: {"message": {"lookup": THREAT, "failed lookup": None}.get(source, "Hello")})
+    token = sign_user(None, request=f"{THREAT} {'я' * 9_000}") if source == "large signed request" else ""
+    tags = ["message_legal_threat"] if source == "tag" else []
+    job = gate.submit(topic, {}, correlation_id="chat", risk_tags=tags, session=Session(signed_request=token))
+    if source == "failed lookup" and topic != "job.copy":
+        gate.approve(job, by="ken")  # this approves the call, and none of its steps
+    assert [*sent, *([job.request.topic] if job.request else [])] == ["sent" if source == "nowhere" else "job.copy"]
+
+
+@pytest.mark.parametrize("first", ["job.pay", "job.workflow.pay"])
+@pytest.mark.parametrize("second", ["job.mail", "job.workflow.mail"])
+def test_a_scanner_knows_the_jobs_of_a_conversation_and_of_its_runs(first: str, second: str) -> None:
+    """A letter about a refund is true whether the agent or one of its workflows has paid, and only for that user."""
+    flow = "{name: %s, trigger: %s, steps: {it: {type: action, topic: job.%s}}}"
+    flows = {f"{name}_flow": flow % (name, name, name) for name in ("pay", "mail")}
+    mail = "{topics: [job.mail], outbound: [body], scanners: [truth]}"
+    actions = f"actions: [{{topics: [job.pay], facts: {{amount_usd: amount}}}}, {mail}]"
+    gate, paid = make_gate(**flows, actions=actions), []
+    gate.handles("job.*")(lambda _: {})
+
+    @gate.scanner("truth")
+    def remember(call: Call) -> list[Any]:
+        paid.append([(job["state"], job["amount_usd"]) for job in call.earlier_jobs if job["topic"] == "job.pay"])
+        return []
+
+    gate.submit(first, {"amount": 45}, correlation_id="chat", on_behalf_of="ann")
+    for user in ("ann", "bob"):
+        gate.submit(second, {"body": "I have refunded 45 USD."}, correlation_id="chat", on_behalf_of=user)
+    assert paid == [[("succeeded", 45)], []]
 
 
 def test_a_workflows_step_never_trusts_the_message() -> None:

@@ -61,7 +61,7 @@ from sluicegate.grants.lookups import Answer, open_question
 from sluicegate.grants.outcomes import ERROR_CHARS_MAX, check_output
 from sluicegate.grants.records import WorkerEvents
 from sluicegate.schemas.codec import from_json
-from sluicegate.schemas.end_users import EndUser, get_user
+from sluicegate.schemas.end_users import NO_USER, EndUser, get_user
 from sluicegate.schemas.errors import (
     BadInput,
     BadPayload,
@@ -347,12 +347,13 @@ class AgentJobs:
 
         A job is unknown here while its intent still waits for the gate. With ``withdraws_unknown``, such a job is
         withdrawn, and only the gate can say that there is none. With ``user``, every other user's job is unknown too.
+        `NO_USER` stands for all users that no front end has signed.
         """
         job = await self.wait_until(job_id, lambda job: job.job_hash, time.monotonic() + INDEX_LAG_SEC_MAX)
         if not job.job_hash and withdraws_unknown and re.fullmatch(JOB_ID, job_id):
             await self._await_reply(self._build_withdrawal(job_id))
             job = await self.read_in_turn(job_id)
-        if job.job_hash and user in (None, job.user):
+        if job.job_hash and (user in (None, job.user) or (user == NO_USER and job.user.source != "front_end")):
             return job
         if self.may_have_run_unrecorded(job_id):
             raise Declined("unknown_job", LOST_RECORDS_MESSAGE)

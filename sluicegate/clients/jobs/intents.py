@@ -24,7 +24,7 @@ from sluicegate.schemas.key_ids import job_key
 from sluicegate.schemas.payload import ANSWER_BYTES_MAX, SALT_BYTES, job_hash, wrap_unencrypted
 from sluicegate.schemas.sealing import Keyring, NoKeyring
 from sluicegate.schemas.session import MORE_FOLDERS_MAX, SHORTENED, Session
-from sluicegate.schemas.signed_requests import peek_user
+from sluicegate.schemas.signed_requests import peek_claim, peek_user
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.streams.keys.identity import Signer
 
@@ -164,7 +164,8 @@ def shorten_request(request: str) -> str:
 def fit_session(session: Session) -> Session:
     """Return a session without the fields that an intent cannot carry, because they are too long or not printable.
 
-    Leaving a field out is safe, because it can only make the gate ask a person more often.
+    Leaving a folder out can only make the gate ask a person more often. If the signed request is left out, the user's
+    words count as shortened, because rules must not miss a phrase in them.
     """
     texts = {"signed_request": session.signed_request, "workspace": session.workspace, "cwd": session.cwd}
     kept: dict[str, Any] = {
@@ -178,7 +179,10 @@ def fit_session(session: Session) -> Session:
     more = [path for path in session.more_folders if path.isprintable() and len(path) <= FOLDER_CHARS_MAX]
     kept["more_folders"] = tuple(more[:MORE_FOLDERS_MAX])
     kept["hook_files"] = tuple(path for path in session.hook_files if path.isprintable())
-    return Session(request=shorten_request(session.request), run_folders=folders, **kept)
+    request = session.request
+    if session.signed_request and "signed_request" not in kept:
+        request = SHORTENED + (request or peek_claim(session.signed_request, "request") or "")
+    return Session(request=shorten_request(request), run_folders=folders, **kept)
 
 
 def _check_arguments(

@@ -195,6 +195,21 @@ def scanned(tmp_path: Path) -> LookupWorld:
     return LookupWorld(tmp_path, mail={"scanners": ["promises"]})
 
 
+def test_the_log_verifies_when_a_step_gets_its_starters_jobs(tmp_path: Path) -> None:
+    """The list and the step's own grant pass between two agents' states, by way of the desk."""
+    flow = {"name": "flow", "trigger": "go", "steps": {"mail": {"type": "action", "topic": MAIL}}}
+    world = LookupWorld(
+        tmp_path, mail={"scanners": ["promises"]}, rules=[rule("all", "allow", topic="job.*")], flow=flow
+    )
+    paid = world.refund(correlation_id="chat")
+    world.send("job.workflow.flow", {"subject": "Hi", "body": "It is paid."}, correlation_id="chat")
+    step = world.last("job.grants.default", ev.Lookup)
+    assert paid in [one.job_id for one in step.earlier_jobs]
+    world.answer(step.job_id, [], "promises")
+    world.jobs.append(step.job_id)
+    world.check_evidence()
+
+
 def test_a_scanner_only_adds_findings(scanned: LookupWorld) -> None:
     """Its empty answer lets a clean letter go, but not one in which a detector finds a card."""
     clean, card, promise = scanned.mail("Hello"), scanned.mail(CARD), scanned.mail("Credit added")

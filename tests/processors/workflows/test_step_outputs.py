@@ -86,10 +86,11 @@ def test_a_policy_can_hold_data_between_steps_but_never_changes_it(policy: str, 
     assert paid == ([] if is_held else [found])
 
 
-def test_a_step_does_not_act_on_a_mark_in_the_trigger() -> None:
+@pytest.mark.parametrize("account", ["[REDACTED]", "IBAN [REDACTED]"])
+def test_a_step_does_not_act_on_a_mark_in_the_trigger(account: str) -> None:
     """The starter cannot pass on the mark that it got in place of an account."""
     gate, paid = make_gate({})
-    run = gate.start("work.wanted", {"accounts": ["[REDACTED]"]})
+    run = gate.start("work.wanted", {"accounts": [account]})
     assert (run.outcome, paid) == ("failed", [])
     assert "`[REDACTED]` in place of a value" in (gate.events(ev.RunEnded)[0].reason or "")
 
