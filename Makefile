@@ -89,9 +89,9 @@ $(NODE_STAMP): tests/node/package.json tests/node/package-lock.json
 	@cd tests/node && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
 	@touch $@
 
-# Two processes, whole files each: a file shares what it starts. A third saves 7 % and makes each test slower. What takes
-# longer than 20 s is listed at the end.
-TESTS := $(BIN)/python -m pytest --numprocesses=2 --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
+# Each process takes whole files, because the tests of a file share what they start. Tests of more than 20 s are listed.
+TEST_PROCESSES := 2
+TESTS := $(BIN)/python -m pytest --numprocesses=$(TEST_PROCESSES) --dist=loadfile --no-loadscope-reorder --durations=0 --durations-min=20
 
 OWN_TARGETS := --ignore=tests/adapters --ignore=tests/web/browser --ignore=tests/infra/platform
 
@@ -104,8 +104,16 @@ test-core: $(DEV_STAMP) ## those of them that need no Kafka
 test-smoke: $(DEV_STAMP) browser node ## each promise once on real components, and the long test files that have changed
 	$(TESTS) tests --smoke $(TEST_FLAGS)
 
-test-all: ## every test that is not in the campaign; CI runs this for a commit with the trailer `Tests: all`
-	$(MAKE) --jobs=1 --keep-going test test-slow test-system test-adapters test-page test-platform
+# The long tests often wait for a server, so a third process fills the gaps. The two lanes take about equally long.
+test-all: $(DEV_STAMP) browser tools ## every test that is not in the campaign; CI runs this for a commit with the trailer `Tests: all`
+	$(MAKE) --jobs=2 --keep-going --output-sync=target first-lane second-lane
+
+.PHONY: first-lane second-lane
+first-lane:
+	$(MAKE) --jobs=1 --keep-going test-system test-adapters test-slow
+
+second-lane:
+	$(MAKE) --jobs=1 --keep-going test test-page test-platform TEST_PROCESSES=1
 
 test-slow: $(DEV_STAMP) ## single parts against a real Kafka, ClickHouse or sandbox, and the exhaustive checks
 	$(TESTS) tests $(OWN_TARGETS) -m 'slow and not system' $(TEST_FLAGS)

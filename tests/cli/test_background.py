@@ -73,6 +73,7 @@ def test_a_detached_start_that_fails_says_why(tmp_path: Path) -> None:
 
 @pytest.mark.system
 @pytest.mark.timeout(600)
+@pytest.mark.campaign
 def test_it_runs_without_a_terminal_until_down(tmp_path: Path) -> None:
     """A second start finds the first. ClickHouse starts at the first query, which already has the whole log."""
 

@@ -146,6 +146,7 @@ def test_a_grant_that_is_too_large_for_its_topic_stops_no_other_job(cli: Cli, up
     assert verified.code == 0, verified.out
 
 
+@pytest.mark.campaign
 def test_a_size_limit_that_the_gate_may_not_read_stops_no_process(cli: Cli, up: Tenant) -> None:
     """The gate has the rights of 0.3.0. Its pool works until Kafka refuses a grant, and again with the right."""
     publish_pool(cli, up, "blind")
@@ -162,6 +163,7 @@ def test_a_size_limit_that_the_gate_may_not_read_stops_no_process(cli: Cli, up: 
     limit_size(up, "blind", MESSAGE_BYTES_MAX)
 
 
+@pytest.mark.campaign
 def test_a_deleted_topic_stops_no_process(cli: Cli, up: Tenant) -> None:
     """Its jobs end as not run until it is created again. It is the last test: `verify` misses the deleted grants."""
     publish_pool(cli, up, "gone")

@@ -116,6 +116,7 @@ def test_no_port_is_free_while_its_service_is_restarted(disk: SmallDisk) -> None
     assert httpx2.get(disk.ready["clickhouse"]).status_code == 401
 
 
+@pytest.mark.campaign
 def test_it_waits_out_a_full_disk_and_loses_nothing(disk: SmallDisk) -> None:
     """Kafka crashes, and the log of `up` cannot grow. `up` says what is wrong, and resumes by itself."""
     until(lambda: disk.submit("before") == "permitted")

@@ -174,10 +174,11 @@ class Tenant:
 @pytest.fixture
 def group(broker: RunningBroker, kafka_dir: Path, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Tenant]:
     with ExitStack() as stack:
-        name = "failing" if request.node.get_closest_marker("campaign") else "sharing"
+        name = "failing" if "outage" in request.node.name else "sharing"
         yield Tenant(name, broker.bootstrap, kafka_dir, tmp_path, stack)
 
 
+@pytest.mark.campaign
 def test_each_projector_reads_its_share_and_a_kill_loses_nothing(group: Tenant) -> None:
     """The appender is killed while jobs arrive. Before that, the other projector answers through it."""
     appender, other = group.await_shares(*group.instances)

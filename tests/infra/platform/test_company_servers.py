@@ -137,6 +137,7 @@ def test_a_clickhouse_server_is_verified_and_a_registry_is_turned_on_later(
     assert "sluicegate.Intent" in httpx2.get(f"{apicurio}/apis/ccompat/v6/subjects", trust_env=False).json()
 
 
+@pytest.mark.campaign
 def test_jobs_go_on_while_clickhouse_is_away(
     broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +168,7 @@ def running_clickhouse(folder: Path, address: str) -> Iterator[None]:
             server.terminate()
 
 
+@pytest.mark.campaign
 def test_checkpoints_go_on_when_clickhouse_stops(
     broker: RunningBroker, kafka_dir: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -33,7 +33,7 @@ def test_the_workflow_runs_what_ci_runs_on_each_python_that_we_name() -> None:
     jobs = yaml.safe_load(WORKFLOW.read_text())["jobs"]
     linux, debian = (jobs[name]["strategy"]["matrix"] for name in ("linux", "debian"))
     targets = " ".join([*linux["targets"], *(row["targets"] for row in linux["include"]), *debian["targets"]])
-    (recipe,) = re.findall(r"^test-all:.*\n(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE)
+    recipe = " ".join(re.findall(r"^\w+-lane:\n(.*)", (ROOT / "Makefile").read_text(), re.MULTILINE))
     assert set(targets.split()) == {"check", "docs", *re.findall(r"test[a-z-]*", recipe)}
     assert jobs["short"]["steps"][-1] == {"run": ".ci/run"}
     assert linux["python"] == re.findall(r":: (3\.\d+)", " ".join(pyproject()["project"]["classifiers"]))

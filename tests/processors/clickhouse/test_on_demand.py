@@ -125,6 +125,7 @@ def test_a_clickhouse_that_takes_too_much_memory_is_stopped(tmp_path: Path, monk
 
 
 @pytest.mark.timeout(600)
+@pytest.mark.campaign
 def test_damaged_data_is_rebuilt_and_no_answer_lacks_rows(tenant: TenantFactory) -> None:
     """The damage shows only when a query reads the rows."""
     settings = tenant(services=("projector", "gate"))
