@@ -32,6 +32,7 @@ nav:
       - Review requests: docs/guides/reviewing.md
       - Send each request to the right people: docs/guides/approvers.md
       - Hand work to another agent or a workflow: docs/guides/handing-on.md
+      - See the whole case: docs/guides/request-trace.md
       - Control who reads a job's content: docs/guides/content-access.md
       - Use the web UI: docs/guides/web-ui.md
       - Build a reviewer service: docs/guides/reviewer-service.md

@@ -152,6 +152,17 @@ class KeyIssued(Event, kw_only=True):
     proof: KeyProof = ""
 
 
+class TraceViewed(Event, kw_only=True):
+    """The key service gives a person the content of the calls in a trace. It gives none before this is in the log."""
+
+    agent_id: Annotated[str, "the agent of the latest of these calls"]
+    request_id: Annotated[str, "the approval request whose trace it is; empty for the trace of a job"]
+    person: Annotated[str, "the reader"]
+    jobs: Annotated[list[str], "the jobs whose content the person gets, each as `job:AGENT/ID`"]
+    nonce: Annotated[str, "the nonce of the person's signed question, which tells one view from the next"]
+    proof: KeyProof = ""
+
+
 class SnapshotPublished(Event, kw_only=True):
     """One policy snapshot: all documents of a policy folder, never changed afterwards."""
 

@@ -18,7 +18,7 @@ import msgspec
 import yaml
 
 from sluicegate.files.reading import read_source
-from sluicegate.policies.changes.formatting import canonicalize
+from sluicegate.policies.rules.formatting import canonicalize
 from sluicegate.policies.snapshot.load import FILES_MAX, Bundle
 
 _LEADING_KEYS: Final = ("version", "id", "name", "topics", "match", "decision", "reason")

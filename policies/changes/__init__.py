@@ -5,5 +5,4 @@ compares two whole bundles and calls the other modules.
 
 - `rules`, `actions`, `lists` and `settings` each compare one kind of document.
 - `keys` compares all other documents key by key.
-- `formatting` turns rules and values into short lines of text.
 """

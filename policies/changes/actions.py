@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from sluicegate.policies.changes.formatting import canonicalize, describe_list_change, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, build_widenings, diff_values, pair_entries
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.evaluate import RANKS
 from sluicegate.policies.rules.facts import MATCH_FIELDS, split_key
+from sluicegate.policies.rules.formatting import canonicalize, describe_list_change, format_mapping, quote_value
 from sluicegate.policies.rules.windows import parse_window
 from sluicegate.schemas.lookup_events import BY_APPLICATION
 

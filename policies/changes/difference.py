@@ -23,7 +23,6 @@ from typing import Any, Final
 from pydantic import BaseModel
 
 from sluicegate.policies.changes.actions import diff_actions
-from sluicegate.policies.changes.formatting import canonicalize, clip, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, Widenings, build_widenings, diff_values
 from sluicegate.policies.changes.lists import diff_lists
 from sluicegate.policies.changes.rules import RuleDefaults, RuleList, can_list_widen, diff_rules
@@ -34,6 +33,7 @@ from sluicegate.policies.documents.desk import ContractDocument
 from sluicegate.policies.documents.probes import Probes, ProbesDocument
 from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.people.terms import AUDITOR
+from sluicegate.policies.rules.formatting import canonicalize, clip, format_mapping, quote_value
 from sluicegate.policies.snapshot.load import Bundle
 
 LINES_MAX: Final = 200

@@ -16,14 +16,14 @@ from typing import Any, Final, Literal, TypeVar
 
 import msgspec
 
-from sluicegate.policies.changes.formatting import (
+from sluicegate.policies.parsing.patterns import Glob
+from sluicegate.policies.rules.formatting import (
     canonicalize,
     describe_list_change,
     describe_value_change,
     diff_items,
     quote_value,
 )
-from sluicegate.policies.parsing.patterns import Glob
 
 Widening = Literal["higher", "lower", "shorter", "gained", "allowed", "lost", "enabled", "switch", "any", "none"]
 """Which change allows more: a higher or lower number, an added or removed entry, any change or none.

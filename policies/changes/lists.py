@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from sluicegate.policies.changes.formatting import describe_list_change, diff_items, format_values, quote_value
 from sluicegate.policies.changes.keys import Change
 from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.rules.conditions import OPERATORS
 from sluicegate.policies.rules.facts import compile_fact_tests
+from sluicegate.policies.rules.formatting import describe_list_change, diff_items, format_values, quote_value
 from sluicegate.policies.snapshot.load import Bundle
 
 

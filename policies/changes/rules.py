@@ -17,7 +17,13 @@ from typing import Any, Final
 
 import msgspec
 
-from sluicegate.policies.changes.formatting import (
+from sluicegate.policies.changes.keys import ABSENT, Change, DiffContext, diff_values, pair_entries
+from sluicegate.policies.documents.models import REQUEST_KEYS
+from sluicegate.policies.parsing.fields import DECISIONS
+from sluicegate.policies.rules.constraints import Constraints, ConstraintType, find_loosened_constraints
+from sluicegate.policies.rules.evaluate import RANKS
+from sluicegate.policies.rules.facts import MATCH_FIELDS
+from sluicegate.policies.rules.formatting import (
     DECISION_PHRASES,
     canonicalize,
     describe_list_change,
@@ -25,12 +31,6 @@ from sluicegate.policies.changes.formatting import (
     describe_value_change,
     quote_value,
 )
-from sluicegate.policies.changes.keys import ABSENT, Change, DiffContext, diff_values, pair_entries
-from sluicegate.policies.documents.models import REQUEST_KEYS
-from sluicegate.policies.parsing.fields import DECISIONS
-from sluicegate.policies.rules.constraints import Constraints, ConstraintType, find_loosened_constraints
-from sluicegate.policies.rules.evaluate import RANKS
-from sluicegate.policies.rules.facts import MATCH_FIELDS
 from sluicegate.policies.rules.shadow import find_shadowed_rules
 
 MOVES_SHOWN_MAX: Final = 20

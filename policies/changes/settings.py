@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from sluicegate.policies.changes.formatting import DECISION_PHRASES, canonicalize, format_mapping, quote_value
 from sluicegate.policies.changes.keys import Change, DiffContext, build_widenings, diff_values
 from sluicegate.policies.changes.rules import diff_constraints
 from sluicegate.policies.documents.models import WORKFLOW_CLASS
 from sluicegate.policies.parsing.fields import DECISIONS
 from sluicegate.policies.rules.constraints import ConstraintType
 from sluicegate.policies.rules.evaluate import RANKS
+from sluicegate.policies.rules.formatting import DECISION_PHRASES, canonicalize, format_mapping, quote_value
 
 Json = Mapping[str, Any]
 

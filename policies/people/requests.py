@@ -246,10 +246,17 @@ class RequestPolicy:
 
     def list_named_queues(self, action: Action, requested: RequestedAction) -> set[str]:
         """Return the queues with members that the contract chooses for a job, and not merely as its default."""
-        chosen = {queue or self._default_queue for queue in self._list_contract_queues(action, requested)}
+        chosen = {queue or self.default_queue for queue in self._list_contract_queues(action, requested)}
         if not self.exceeds_route(requested):
-            chosen.discard(self._default_queue)
+            chosen.discard(self.default_queue)
         return chosen.intersection(self._listed_queues)
+
+    def list_routed_groups(self, rules: Iterable[RuleRef], action: Action, requested: RequestedAction) -> set[str]:
+        """Return the queues and roles that the contract or these rules name for a job, even if it is allowed."""
+        groups = self.list_named_queues(action, requested)
+        for settings in map(self.get_rule_settings, rules):
+            groups.update(filter(None, [settings.route]), *(quorum.groups for quorum in settings.any_of))
+        return groups
 
     def exceeds_route(self, requested: RequestedAction) -> bool:
         """Return whether a job may be too large for one of the contract's `routes`, or fails its test of a boolean.
@@ -267,7 +274,8 @@ class RequestPolicy:
         return any(route.matches(requested) is not False for route in self._routes)
 
     @property
-    def _default_queue(self) -> str:
+    def default_queue(self) -> str:
+        """The queue of the jobs for which the policy chooses no other."""
         return self._routing.get(DEFAULT_QUEUE, DEFAULT_QUEUE)
 
     def list_requirements(self, rule: RuleRef, action: Action, requested: RequestedAction) -> list[Requirement]:
@@ -275,7 +283,7 @@ class RequestPolicy:
         settings = self.get_rule_settings(rule)
         queues = [settings.route] if settings.route else self._list_contract_queues(action, requested)
         content = self._contents.get(rule.key, rule.key)
-        return [Requirement(content, queue or self._default_queue, settings.any_of) for queue in queues]
+        return [Requirement(content, queue or self.default_queue, settings.any_of) for queue in queues]
 
     def list_unmet(
         self, rules: Sequence[RuleRef], action: Action, requested: RequestedAction, met: Container[Requirement]
@@ -296,7 +304,7 @@ class RequestPolicy:
     def choose_queue_and_tier(self, action: Action, requested: RequestedAction) -> tuple[str, RiskTier]:
         """Return the queue and the tier of a request that no rule has created."""
         by_route = next((route.queue for route in self._routes if route.matches(requested)), None)
-        queue = by_route or self._routing.get(action.category or "") or self._default_queue
+        queue = by_route or self._routing.get(action.category or "") or self.default_queue
         return queue, compute_tier(action, requested)
 
     def select_routing_facts(self, facts: Mapping[str, FactValue]) -> dict[str, FactValue]:
@@ -352,7 +360,7 @@ class RequestPolicy:
     ) -> tuple[str, list[Threshold], list[str]]:
         """Return a request's first queue, thresholds and separate groups. No rule's people depend on another layer."""
         routes = [settings.route for _, settings in rules if settings.route]
-        first = next(filter(None, [*routes, *by_contract]), self._default_queue)
+        first = next(filter(None, [*routes, *by_contract]), self.default_queue)
         has_named_people = any(settings.names_people for _, settings in rules)
         thresholds: list[Threshold] = []
         implicit: list[Threshold] = []
@@ -362,7 +370,7 @@ class RequestPolicy:
                 base.groups, base.allows_same_person = [*quorum.groups], settings.allows_same_person
                 own = [base] if quorum.groups else []
                 for named in [] if own else [settings.route] if settings.route else by_contract:
-                    queue = named or (None if settings.defers_to_rules and has_named_people else self._default_queue)
+                    queue = named or (None if settings.defers_to_rules and has_named_people else self.default_queue)
                     # Everybody serves a queue that is not listed, so any approval satisfies it.
                     if queue is not None and (settings.route or queue in self._listed_queues):
                         is_shared = settings.allows_same_person or named is None
@@ -418,7 +426,7 @@ class RequestPolicy:
 
     def names_people(self, action: UnlockedAction) -> bool:
         """Return whether the policy has chosen an action's people, and has not merely left it to the default queue."""
-        return action.exceeds_route or {action.queue, *list_named_groups(action.thresholds)} != {self._default_queue}
+        return action.exceeds_route or {action.queue, *list_named_groups(action.thresholds)} != {self.default_queue}
 
     def get_rule_settings(self, rule: RuleRef) -> RuleSettings:
         """Return a rule's settings. A rule that is in no document, such as a built-in rule, has the defaults."""

@@ -78,6 +78,7 @@ from sluicegate.policies.rules.evaluate import (
     find_missing_facts,
 )
 from sluicegate.policies.rules.facts import DONE_BEFORE, LOOKUP_FAILED, FactTest, compile_fact_tests
+from sluicegate.policies.rules.formatting import clip, describe_match
 from sluicegate.policies.rules.index import RuleIndex
 from sluicegate.policies.rules.lookups import has_become_worse, soften_denials
 from sluicegate.policies.rules.matching import StaticMatch
@@ -128,6 +129,7 @@ WORKFLOWS_OWNER: Final = "workflows"
 OBSERVE: Final = "observe"
 
 _CacheKey = tuple[str, tuple[str, ...], int, str]
+_MADE_REASON_CHARS_MAX: Final = 300
 
 
 class _Residues(msgspec.Struct, frozen=True):
@@ -510,6 +512,15 @@ class CompiledPolicy:
         rules = [self._default, *(compiled.rule for layer in layers for compiled in layer.rules)]
         return {rule.ref.key: rule for rule in rules}
 
+    def list_tested_facts(self, rules: Iterable[str]) -> list[str]:
+        """Return the facts that these rules test. Each rule is written as `LAYER/ID`, and unknown ones are skipped."""
+        return [*dict.fromkeys(fact for rule in rules for fact in self._tested_facts.get(rule, ()))]
+
+    @cached_property
+    def _tested_facts(self) -> Mapping[str, list[str]]:
+        rules = self._rules_by_key.values()
+        return {f"{rule.ref.layer}/{rule.ref.id}": [test.fact for test in rule.tests] for rule in rules}
+
     @cached_property
     def queue_layout(self) -> QueueLayout:
         """The queues and what names them, from which the desk tells that a queue was renamed."""
@@ -709,8 +720,9 @@ class CompiledPolicy:
         raw_levels = _get_raw_document(bundle, bundle.autonomy.file)["autonomy_levels"]
         levels: dict[int, _Layer] = {}
         for key, level in document.autonomy_levels.items():
+            label = key.replace("_", " ") + (f" ({level.name})" if level.name else "")
             rules = tuple(
-                self._compile_rule(AUTONOMY, f"{key}/{index}", rule, raw_levels[key]["rules"][index])
+                self._compile_rule(AUTONOMY, f"{key}/{index}", rule, raw_levels[key]["rules"][index], label)
                 for index, rule in enumerate(level.rules)
             )
             levels[int(key.removeprefix("level_"))] = _build_layer(AUTONOMY, rules, observed=document.mode == OBSERVE)
@@ -738,14 +750,15 @@ class CompiledPolicy:
         for fact in (*(() if self.audit is None else self.audit.used_facts), *self.requests.used_facts):
             yield StaticMatch(), fact
 
-    def _compile_rule(self, layer: str, name: str, rule: docs.Rule, raw_rule: Any) -> _CompiledRule:
+    def _compile_rule(self, layer: str, name: str, rule: docs.Rule, raw_rule: Any, level: str = "") -> _CompiledRule:
         match = rule.match
         decision = DECISIONS[rule.decision]
         constraints = dict(rule.constraints)
         if decision == "ALLOW_WITH_CONSTRAINTS" and not constraints:
             constraints = self._default_constraints
+        reason = rule.reason or (_describe_question(raw_rule, level) if decision == "REQUIRE_APPROVAL" else None)
         ref = RuleRef(
-            layer=layer, id=rule.id or name, content_hash=content_hash(raw_rule), decision=decision, reason=rule.reason
+            layer=layer, id=rule.id or name, content_hash=content_hash(raw_rule), decision=decision, reason=reason
         )
         self.requests.add_rule(ref, rule)
         terms = rule.model_dump_json(include={*docs.REQUEST_KEYS}, exclude_none=True)[1:-1]
@@ -761,6 +774,17 @@ class CompiledPolicy:
         ref = _make_built_in_rule(DEFAULT_LAYER, DEFAULT_LAYER, decision, "no rule matches")
         constraints = self._default_constraints if decision == "ALLOW_WITH_CONSTRAINTS" else {}
         return ResidualRule(ref, RANKS[decision], (), constraints)
+
+
+def _describe_question(raw_rule: Mapping[str, Any], level: str) -> str:
+    """Return the reason of a rule that asks a person and gives none. ``level`` names its autonomy level, if it has one.
+
+    >>> _describe_question({"match": {"topics": ["*"]}}, "level 0 (supervised)")
+    'At level 0 (supervised), the policy asks a person about any topic'
+    """
+    match = {key: value for key, value in raw_rule["match"].items() if (key, value) != ("topics", ["*"])}
+    start = f"At {level}, the" if level else "The"
+    return clip(f"{start} policy asks a person about {describe_match(match).replace('`', '')}", _MADE_REASON_CHARS_MAX)
 
 
 def _may_ask(residue: Residue) -> bool:

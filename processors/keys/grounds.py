@@ -11,15 +11,18 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Collection, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
+from sluicegate.policies.people.thresholds import list_asked_groups
 from sluicegate.processors.keys.access import ContentAccess
-from sluicegate.schemas.events import PermitGiven, PermitOffered
+from sluicegate.schemas.events import ApprovalRequest, PermitGiven, PermitOffered, RequestOpened
 from sluicegate.streams.keys.identity import parse_principal
 from sluicegate.streams.keys.members import TICKETS, find_signing_member
 from sluicegate.streams.views.requests import RequestState, RequestsView
 
 if TYPE_CHECKING:
+    from sluicegate.policies.snapshot.compile import CompiledPolicy
     from sluicegate.processors.base.control import Control
 
 T = TypeVar("T")
@@ -43,6 +46,29 @@ class Readable(NamedTuple):
     def opens(self, ground: str, key_id: str) -> bool:
         """Return whether the person may have a key on this ground."""
         return self.reads_all or key_id in self.key_ids.get(ground, ())
+
+
+class JobRequest(NamedTuple):
+    """What one request about a job means for a person who finds that job in a trace.
+
+    Attributes:
+        is_readable: Whether the person may read the request.
+        asked_groups: The queues and roles that it has asked; none for an audit, which says nothing about routes.
+        blind_review_id: The id of its open second review, if the person must not learn the first verdict.
+    """
+
+    is_readable: bool
+    asked_groups: Collection[str]
+    blind_review_id: str | None
+
+
+class Reader(NamedTuple):
+    """A person who reads a trace. ``requests`` has those of the trace's requests that the log still knows, by id."""
+
+    policy: CompiledPolicy
+    reads_all: bool
+    is_in_group: Callable[[str], bool]
+    requests: Mapping[str, JobRequest]
 
 
 class RequestSource(Protocol):
@@ -85,6 +111,33 @@ class GroundChecker:
                 found.key_ids[permit.permit_id] = {subject.key_id for subject in subjects if subject is not None}
         stamp = hashlib.sha256(found.access.describe_rights().encode()).hexdigest()[:16]
         return Readable(found.key_ids, found.access.reads_all, stamp)
+
+    def find_request(self, request_id: str) -> tuple[ApprovalRequest, RequestOpened] | None:
+        """Return a request and the event that opened it, whoever may read it. Raises Unavailable."""
+
+        def find(view: RequestsView) -> tuple[ApprovalRequest, RequestOpened] | None:
+            state = view.get(request_id)
+            return (state.request, state.opened) if state and state.request and state.opened else None
+
+        return self._requests.read(find, bool)
+
+    def load_reader(self, by: str, request_ids: Collection[str]) -> Reader:
+        """Return the rights of the signer with the key id ``by``, at the current end of the log. Raises Unavailable."""
+        control, person = self._get_control(), parse_principal(by)[1]
+
+        def load(view: RequestsView) -> Reader:
+            found, requests = self._search(view, control, by, request_ids), {}
+            for state in filter(None, map(view.get, request_ids)):
+                if (request := state.request) is not None:
+                    is_blind = state.is_blind and person not in state.excluded_reviewers
+                    requests[state.request_id] = JobRequest(
+                        found.access.reads_all or state.request_id in found.key_ids,
+                        () if request.kind in ("audit", "second_review") else list_asked_groups(request),
+                        state.second_request_id or state.request_id if is_blind else None,
+                    )
+            return Reader(control.policy, found.access.reads_all, partial(control.desk.is_in_group, person), requests)
+
+        return self._requests.read(load, lambda _: not request_ids)
 
     def _search(self, view: RequestsView, control: Control, by: str, grounds: Collection[str]) -> _Found:
         person, at_ms = parse_principal(by)[1], self._clock()

@@ -32,7 +32,7 @@ from typing import Final, NamedTuple, Protocol
 import msgspec
 
 from sluicegate.schemas.errors import BadInput, Unavailable
-from sluicegate.schemas.events import KeyIssued, KeysMade
+from sluicegate.schemas.events import KeyIssued, KeysMade, TraceViewed
 from sluicegate.schemas.ids import BY_RETENTION, WORKFLOW
 from sluicegate.schemas.key_ids import KeyId, to_month
 from sluicegate.schemas.payload import join_framed
@@ -60,6 +60,8 @@ AHEAD_DAYS: Final = 28
 """A backup contains the current agents' keys for at least this many days ahead."""
 ISSUED_MAX: Final = 100_000
 """The size of the cache of logged key issues. After an eviction, an issue is just logged again."""
+AccessEvent = KeyIssued | TraceViewed
+"""The events that record what a reviewer gets."""
 
 
 class LogEntry(NamedTuple):
@@ -71,13 +73,13 @@ class LogEntry(NamedTuple):
 
 
 class KeyLog(Protocol):
-    """Reads and writes `key.events`. A `KeyIssued` goes to `key.issues` and is never read back. Raises Unavailable."""
+    """Reads and writes `key.events`. An `AccessEvent` goes to `key.issues`, and is not read. Raises Unavailable."""
 
     def read(self, start: int) -> Iterator[list[LogEntry]]:
         """Yield the records from an offset to the current end, in batches that are not empty."""
         ...
 
-    def write(self, *events: KeyEvent | KeyIssued) -> None:
+    def write(self, *events: KeyEvent | AccessEvent) -> None:
         """Add events, and wait until they are stored."""
         ...
 
@@ -134,8 +136,8 @@ class KeyManager:
             raise KeysMissing(describe_missing(key_id.agent_id, key_id.month))
         return found.seed
 
-    def record_issued(self, event: KeyIssued) -> None:
-        """Write to the log that a reviewer gets a key, unless this process has written the same before."""
+    def record_issued(self, event: AccessEvent) -> None:
+        """Write to the log that a reviewer gets a key or a trace, unless this process has written the same before."""
         proof = self._compute_proof(event)
         if proof in self._issued:
             return
@@ -303,7 +305,7 @@ class KeyManager:
         log.error("an event in `key.events` is ignored: it was not written with this `agents.master`")
         return None
 
-    def _compute_proof(self, event: KeyEvent | KeyIssued, master: bytes | None = None) -> str:
+    def _compute_proof(self, event: KeyEvent | AccessEvent, master: bytes | None = None) -> str:
         """Return the HMAC that shows that a holder of the master key wrote an event."""
         # Empty fields are left out, so that a later version's new field does not change the proof of an old event.
         fields = {name: value for name, value in msgspec.structs.asdict(event).items() if value and name != "proof"}

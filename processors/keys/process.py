@@ -20,14 +20,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from sluicegate.processors.base.context import DEFAULT_DESK
+from sluicegate.processors.keys.call_index import CallIndex
 from sluicegate.processors.keys.erased_requests import ErasedRequestFinder
 from sluicegate.processors.keys.grounds import GroundChecker
-from sluicegate.processors.keys.ledger import KeyManager, LogEntry
+from sluicegate.processors.keys.ledger import AccessEvent, KeyManager, LogEntry
 from sluicegate.processors.keys.permit_index import PermitIndex
 from sluicegate.processors.keys.service import KeyResponder, KeyService
+from sluicegate.processors.keys.traces import TraceBuilder
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, DamagedState, SluicegateError, Unavailable
-from sluicegate.schemas.events import ApprovalRequest, Event, KeyIssued, RequestErased
+from sluicegate.schemas.events import ApprovalRequest, Event, RequestErased
 from sluicegate.schemas.ids import derive_id
 from sluicegate.schemas.key_ids import parse_key_id
 from sluicegate.schemas.payload import NONE
@@ -216,9 +218,9 @@ class KafkaKeyLog:
         event = self._codec.decode_or_none(record.value)
         return LogEntry(record.offset, record.timestamp_ms, event if isinstance(event, KeyEvent) else None)
 
-    def write(self, *events: KeyEvent | KeyIssued) -> None:
+    def write(self, *events: KeyEvent | AccessEvent) -> None:
         """As `KeyLog.write`."""
-        topics = [KEY_ISSUES if isinstance(event, KeyIssued) else KEY_EVENTS for event in events]
+        topics = [KEY_ISSUES if isinstance(event, AccessEvent) else KEY_EVENTS for event in events]
         self._writer.write(
             *[(topic, event.agent_id, event, event.proof) for topic, event in zip(topics, events, strict=True)]
         )
@@ -270,7 +272,12 @@ def serve(
         manager = KeyManager(store, events, settings.tenant, load_master(settings), former_masters=former)
         if not _retry(manager.sync_if_changed, stop):
             return
-        with closing(RequestIndex(settings)) as requests, closing(PermitIndex(settings, USER)) as permits:
+        with (
+            closing(RequestIndex(settings)) as requests,
+            closing(PermitIndex(settings, USER)) as permits,
+            closing(CallIndex(settings, USER, instance)) as calls,
+        ):
+            grounds = GroundChecker(requests, permits.find, get_control, refresh_control, now_ms)
             responder = KeyResponder(
                 manager,
                 settings.tenant,
@@ -280,24 +287,37 @@ def serve(
                 now_ms,
                 lambda agent_id: get_control().may_hold_seeds(agent_id),
                 requests.asks_model,
-                check_grounds=GroundChecker(requests, permits.find, get_control, refresh_control, now_ms).check,
+                check_grounds=grounds.check,
+                traces=TraceBuilder(grounds, calls.read),
                 voucher_key=get_control().hash_key,
             )
             with KeyService(responder, settings.run_dir, settings.keys_port, network, instance) as service:
                 service.start()
-                has_store = True
-                announce(lambda: {"ready": requests.caught_up and has_store, "missing_units": manager.missing_units})
-                erase_at = 0.0 if settings.content_retention_days else math.inf
-                erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
-                while not stop.wait(POLL_INTERVAL_SEC):
-                    requests.check()
-                    has_store = _check_store(manager, was_available=has_store)
-                    if not has_store:
-                        continue
-                    erased_requests.poll()
-                    if time.monotonic() >= erase_at:
-                        erase_at = time.monotonic() + ERASE_EVERY_SEC
-                        _erase_expired(manager, settings.content_retention_days)
+                _watch(settings, codec, manager, requests, stop, announce)
+
+
+def _watch(
+    settings: Settings,
+    codec: Codec,
+    manager: KeyManager,
+    requests: RequestIndex,
+    stop: threading.Event,
+    announce: Callable[[Callable[[], dict[str, int]]], None],
+) -> None:
+    """Report the service's health, and do its periodic work until it is asked to stop."""
+    has_store = True
+    announce(lambda: {"ready": requests.caught_up and has_store, "missing_units": manager.missing_units})
+    erase_at = 0.0 if settings.content_retention_days else math.inf
+    erased_requests = ErasedRequestWatch(manager, requests, EventWriter(settings, codec))
+    while not stop.wait(POLL_INTERVAL_SEC):
+        requests.check()
+        has_store = _check_store(manager, was_available=has_store)
+        if not has_store:
+            continue
+        erased_requests.poll()
+        if time.monotonic() >= erase_at:
+            erase_at = time.monotonic() + ERASE_EVERY_SEC
+            _erase_expired(manager, settings.content_retention_days)
 
 
 def _check_store(manager: KeyManager, *, was_available: bool) -> bool:

@@ -13,7 +13,8 @@ and what it may get depends on who it is:
     an operator                no keys, but an operator can erase them
 
 The keys of titles decrypt nothing else. The auditor, the web UI and notify get all of them, and a reviewer gets those
-of the requests and permits that they may read (`grounds.py`).
+of the requests and permits that they may read (`grounds.py`). A person also gets the earlier calls of a request that
+they may read, as texts and not as keys (`traces.py`).
 
 To prevent replays, a request is valid for 60 s, each replica answers it only once, and its nonce can tie it to one
 connection.
@@ -37,8 +38,9 @@ from prometheus_client import Counter, Histogram
 
 from sluicegate.processors.keys.grounds import Readable
 from sluicegate.processors.keys.ledger import KeyManager
+from sluicegate.processors.keys.traces import TraceBuilder
 from sluicegate.schemas.errors import BadInput, KeyErased, NoSuchKey, SealingError, SluicegateError
-from sluicegate.schemas.events import KeyIssued
+from sluicegate.schemas.events import KeyIssued, TraceViewed
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, WORKFLOW
 from sluicegate.schemas.key_ids import (
     LOOKED_UP,
@@ -49,8 +51,10 @@ from sluicegate.schemas.key_ids import (
     to_job_key_id,
     to_month,
 )
+from sluicegate.schemas.sealing import LeafKeyring
 from sluicegate.schemas.titles import title_key
 from sluicegate.streams.contract.wall_clock import now_ms
+from sluicegate.streams.control.scopes import format_job_scope
 from sluicegate.streams.keys.folder import write_private
 from sluicegate.streams.keys.identity import (
     AHEAD_MAX_MS,
@@ -85,6 +89,7 @@ from sluicegate.streams.keys.request import (
 )
 from sluicegate.streams.keys.seeds import SeedSource, cache_seeds
 from sluicegate.streams.keys.store import KeysMissing
+from sluicegate.streams.keys.traces import Trace
 from sluicegate.streams.keys.vouchers import make_voucher
 from sluicegate.streams.process.metrics import get_metrics
 from sluicegate.streams.process.network import Network, Service, ServiceHandler
@@ -95,7 +100,7 @@ REQUESTS_PER_CALLER_MAX: Final = 100_000
 VERBS: Final[dict[str, tuple[str, ...]]] = {
     "agent": ("key",),
     "pool": ("key", "keys"),
-    "person": ("key", "titles", "readable"),
+    "person": ("key", "titles", "readable", "trace"),
     "model": ("key",),
     **dict.fromkeys(("web", "notify"), ("titles",)),
     **dict.fromkeys(("gate", "outputs", "workflows"), ("seed",)),
@@ -136,15 +141,16 @@ class KeyResponder:
         *,
         check_grounds: Callable[[str, Collection[str]], Readable] = lambda _by, _grounds: Readable(),
         voucher_key: bytes | None = None,
+        traces: TraceBuilder | None = None,
     ) -> None:
         """``verifiers`` finds the public key of a caller, such as ``agent/ID``.
 
         ``may_hold_seeds`` takes an agent's id, and returns whether the policy lets that agent have seeds.
         ``asks_model`` takes the ids of a request and a model, and returns whether the request is open for that model.
         ``check_grounds`` is `GroundChecker.check`, and ``voucher_key`` is the key with which the gate makes vouchers.
-        Without them, people and pools get no keys.
+        Without them, people and pools get no keys. Without ``traces``, nobody gets a trace.
         """
-        self._check_grounds, self._voucher_key = check_grounds, voucher_key
+        self._check_grounds, self._voucher_key, self._traces = check_grounds, voucher_key, traces
         self._may_hold_seeds, self._asks_model = may_hold_seeds, asks_model
         self._manager, self._tenant, self._verifiers = manager, tenant, verifiers
         self._has_viewed, self._get_key_ids, self._clock = has_viewed, get_key_ids, clock
@@ -177,6 +183,8 @@ class KeyResponder:
         if request.verb == "readable":
             readable = self._check_grounds(signed.by, request.grounds)
             return ReadableGrounds(request.grounds if readable.reads_all else [*readable.key_ids])
+        if request.verb == "trace":
+            return self._issue_trace(signed.by, request)
         if request.verb == "keys":
             return self._collect_job_keys(name, request)
         if request.verb != "erase":
@@ -242,6 +250,23 @@ class KeyResponder:
                 )
             )
         return key
+
+    def _issue_trace(self, by: str, request: KeyRequest) -> Trace:
+        """Return the requested trace, after the log has recorded whose content the person gets."""
+        if self._traces is None:
+            raise KeyRefused("not_yours", "this key service has no traces")
+        trace = self._traces.build(by, request, _RequestKeyring(self._share_seeds()))
+        if shown := [call for call in trace.calls if call.omission is None]:
+            self._manager.record_issued(
+                TraceViewed(
+                    agent_id=shown[-1].agent_id,
+                    request_id=request.request_id or "" if request.job is None else "",
+                    person=parse_principal(by)[1],
+                    jobs=[format_job_scope(call.agent_id, call.job_id) for call in shown],
+                    nonce=request.nonce,
+                )
+            )
+        return trace
 
     def _share_seeds(self) -> SeedSource:
         """Return a source of seeds for one request, which reads each seed from the store only once."""
@@ -335,6 +360,16 @@ class KeyResponder:
         master, job_key_id = self._voucher_key, to_job_key_id(key_id.text)
         if master is None or not compare_digest(voucher.encode(), make_voucher(master, name, job_key_id).encode()):
             raise KeyRefused("not_yours", f"pool `{name}` has no grant for `{job_key_id}`; send the grant's voucher")
+
+
+class _RequestKeyring(LeafKeyring):
+    """The keys that the service itself uses while it answers one request."""
+
+    def __init__(self, get_seed: SeedSource) -> None:
+        self._get_seed = get_seed
+
+    def leaf(self, key_id: str) -> bytes:
+        return derive_key(parse_key_id(key_id), self._get_seed)
 
 
 class NonceCache:

@@ -169,6 +169,7 @@ SENTENCES: Final[Mapping[type[ev.Event], str]] = {
     "{keeps_others:; its other tokens stay valid}"
     "{expires_at_ms: until @}",
     ev.KeyIssued: "the key service gives {person} a key of request {request_id}",
+    ev.TraceViewed: "the key service shows {person} the calls in a trace",
     ev.KeysMade: "the key service makes the keys of {agent_id} for {month}",
     ev.KeysErased: "{by} erases keys of {agent_id} for {month}{job_digits:, job @}: {reason}",
     ev.SnapshotPublished: "{publisher} publishes policy {name}{git_commit:, commit @}{git_dirty: with local changes}",

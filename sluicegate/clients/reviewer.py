@@ -25,6 +25,7 @@ from msgspec.structs import replace
 
 from sluicegate.clients.desk.permits import complete_permit
 from sluicegate.clients.desk.request import DEFAULT_DESK, Request, VerdictAnswer, decrypt_text, withhold
+from sluicegate.clients.desk.trace import to_safe_trace
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.desk_actions import WAIT_SEC, DeskActions
 from sluicegate.clients.signing import AsyncClient
@@ -42,6 +43,7 @@ from sluicegate.streams.keys.identity import Signer
 from sluicegate.streams.keys.keyrings import ServiceKeyring
 from sluicegate.streams.keys.request import ReadableGrounds, split_into_batches
 from sluicegate.streams.keys.titles import create_title_reader
+from sluicegate.streams.keys.traces import RESPONSE_BYTES_MAX, Trace
 from sluicegate.text.safe_text import escape_text
 
 if TYPE_CHECKING:
@@ -194,6 +196,45 @@ class Reviewer(DeskActions):
         self.desk_view.refresh()
         request = self._get_request(request_id, texts=texts)
         return self._record_look(request) if texts else request
+
+    def trace(self, request_id: str, *, before: str = "") -> Trace:
+        """Return the calls that led to a request, with their arguments and reviewed results. Your access is logged.
+
+        Args:
+            request_id: The id of the request.
+            before: The field `older` of an earlier answer, to get the calls before that answer.
+
+        Returns:
+            The latest 20 calls, oldest first. A call that you may not read has an `omission` in place of its content.
+
+        Raises:
+            SealingError: There is no such request, or you may not read it.
+            BadInput: `before` is not from a trace.
+            Unavailable: The key service does not answer, or is still reading the log.
+        """
+        return self._fetch_trace(request_id=request_id, before=before)
+
+    def job_trace(self, agent_id: str, job_id: str, submission_seq: int, *, before: str = "") -> Trace:
+        """Return a job itself and the calls before it. You must be an auditor, or may read a request about the job.
+
+        Args:
+            agent_id: The job's agent.
+            job_id: The job's id.
+            submission_seq: The field of this name in the job's events.
+            before: As for `trace`.
+
+        Returns:
+            The latest 20 calls, oldest first. Without `before`, the job is the last one.
+
+        Raises:
+            SealingError: You may not read the job.
+            BadInput: The job is older than 30 days, or has not been judged.
+            Unavailable: The key service does not answer, or is still reading the log.
+        """
+        return self._fetch_trace(job=(agent_id, job_id, submission_seq), before=before)
+
+    def _fetch_trace(self, **question: Any) -> Trace:
+        return to_safe_trace(self._get_key_client().request(Trace, RESPONSE_BYTES_MAX, verb="trace", **question))
 
     def _record_look(self, request: Request) -> Request:
         if not request.is_withheld:
@@ -682,6 +723,10 @@ class AsyncReviewer(AsyncClient[Reviewer]):
     """As `Reviewer.with_texts`."""
     show = _to_async(Reviewer.show)
     """As `Reviewer.show`."""
+    trace = _to_async(Reviewer.trace)
+    """As `Reviewer.trace`."""
+    job_trace = _to_async(Reviewer.job_trace)
+    """As `Reviewer.job_trace`."""
     approve = _to_async(Reviewer.approve)
     """As `Reviewer.approve`."""
     deny = _to_async(Reviewer.deny)

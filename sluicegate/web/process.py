@@ -51,7 +51,6 @@ from sluicegate.web.services.publishing import KafkaPolicyPublisher
 from sluicegate.web.services.reports import ReportRunner, run_report_process
 from sluicegate.web.site.app_state import AppState, CommandResult, ControlAction, ControlStatus
 from sluicegate.web.site.commands import CommandHistory
-from sluicegate.web.site.jobs import describe_earlier_calls
 from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.permissions import ActivePolicy
 from sluicegate.web.site.publishing import ImpactReport
@@ -136,8 +135,7 @@ def _serve(
         if slack is not None and slack.is_interactive:
             from sluicegate.web.slack.transports import start_slack  # the SDK is slow to import
 
-            earlier_calls = partial(describe_earlier_calls, app_state)
-            app_state.slack_clicks = start_slack(stack, slack, policy, reviewer_for, earlier_calls)
+            app_state.slack_clicks = start_slack(stack, slack, policy, reviewer_for)
         if settings.enrolment is not None:
             from sluicegate.web.services.accounts import open_oidc_sessions
 

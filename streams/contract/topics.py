@@ -185,12 +185,12 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         DECISIONS,
         "agent",
         "gate",
-        "agent api outputs workflows reviewer web",
+        "agent api outputs workflows reviewer web keys",
         "Decision Granted Repeated Refused Held Closed Questioned Compared Noted Acknowledged "
         "AttemptLost Reopened Answered NotWithdrawn ScoreChanged IncidentRecorded BreachRecorded ConfirmationRecorded "
         "DeliveryRecorded UserRequestRecorded LookupAwaited",
     ),
-    _define_topic(FACTS, "agent", "gate", "web", "PrivateFacts"),
+    _define_topic(FACTS, "agent", "gate", "web keys", "PrivateFacts"),
     _define_topic(
         "job.grants",
         "job (agent for the pool `agent-itself`, and conversation for MCP tools)",
@@ -213,7 +213,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
         RESULTS,
         "agent",
         "outputs",
-        "gate agent api",
+        "gate agent api keys",
         "Result Quarantined AttemptOpened AttemptStarted AttemptRenewed AttemptReopened AttemptEnded Parked "
         "RunOutputReviewed Refused Noted",
     ),
@@ -298,7 +298,7 @@ TOPICS: Final[tuple[TopicSpec, ...]] = (
     ),
     _define_topic(KEY_EVENTS, "agent", "keys", "keys", "KeysMade KeysErased", single_partition=True),
     # Separate from `key.events`, which the key service reads back: this one grows with every access.
-    _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued", single_partition=True),
+    _define_topic(KEY_ISSUES, "agent", "keys", "", "KeyIssued TraceViewed", single_partition=True),
     _define_topic(
         DEAD_LETTERS, "the cause's", "gate outputs desk workflows", "operator", "DeadLetter", retention_ms=90 * DAY_MS
     ),

@@ -59,7 +59,7 @@ class KeyRefused(SealingError):
         self.code = code
 
 
-Verb = Literal["key", "keys", "seed", "titles", "readable", "status", "erase", "backup"]
+Verb = Literal["key", "keys", "seed", "titles", "readable", "trace", "status", "erase", "backup"]
 
 
 class Erasure(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -87,6 +87,9 @@ class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     ``grounds`` says why the caller may have each of ``key_ids``, or the one ``key_id``. A pool gives the vouchers of
     its grants. A person who asks for titles gives the ids of their requests or permits.
 
+    `trace` names either a ``request_id``, or a ``job`` by its agent, id and `submission_seq`. ``before`` is the field
+    `older` of an earlier answer.
+
     Defaults are not sent, so that an older service understands a request for a key.
     """
 
@@ -98,6 +101,8 @@ class KeyRequest(msgspec.Struct, forbid_unknown_fields=True, kw_only=True, omit_
     erasure: Erasure | None = None
     create: bool = False
     request_id: str | None = None
+    job: tuple[str, str, Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]] | None = None
+    before: str = ""
     records_looks: bool = False
     issued_at_ms: int
     nonce: str

@@ -7,7 +7,7 @@ import sys
 
 from babel.messages.extract import extract_from_dir
 
-from sluicegate.clients.desk import permits
+from sluicegate.clients.desk import permits, trace
 from sluicegate.policies.suggestions import wording
 from sluicegate.text import fact_sources
 from sluicegate.web.site.language import load_translations
@@ -18,7 +18,7 @@ SOURCES = [("**.py", "python"), ("templates/*.html", "jinja2.ext:babel_extract")
 
 def collect_translatable_texts() -> dict[str, str]:
     """Every text that the web UI marks for translation, with a file that contains it."""
-    modules = (fact_sources, permits, wording)
+    modules = (fact_sources, permits, trace, wording)
     return {text: module.__name__ for module in modules for text in module.TEXTS.values()} | {
         text: file
         for folder in ("sluicegate/web",)

@@ -144,7 +144,7 @@ def interact_in_slack(web_ui: WebUi, payload: dict[str, Any]) -> dict[str, Any]:
     reviewer = Mock(person_id="ken", desk_view=web_ui.desk, keys=lambda _: NoKeyring())
     reviewer.show = lambda request_id, **_: web_ui.desk.find(request_id)
     reviewer.approve = web_ui.app_state.reviewer_for("ken").approve
-    with closing(SlackInteractions(client, lambda: policy, lambda _: reviewer, lambda *_: [])) as interactions:
+    with closing(SlackInteractions(client, lambda: policy, lambda _: reviewer)) as interactions:
         interactions.handle(payload, lambda _: None)
     return dict(client.views_update.call_args.kwargs["view"])
 

@@ -9,11 +9,12 @@ import pytest
 
 from sluicegate.schemas.end_users import NO_USER, EndUser
 from sluicegate.schemas.events import Event
-from sluicegate.web.site.jobs import describe_earlier_calls
+from sluicegate.web.slack.interactions import list_earlier_calls
 from tests.support.web.app import web_ui
 from tests.support.web.web_world import WebUi
 from tests.support.worlds.user_world import ANN, BOB, UserWorld
 from tests.support.worlds.world import policy_files
+from tests.support.worlds.world_traces import WorldTraces
 
 __all__ = ["web_ui"]
 
@@ -40,6 +41,7 @@ def test_a_call_is_left_out_only_if_it_is_certainly_another_users(
 ) -> None:
     """The request's page, Slack and the links to the whole conversation agree, and mark the calls of other users."""
     world = UserWorld(policy_files())
+    web_ui.traces = WorldTraces(world, web_ui.run_dir)
     for job_id, owner in (USERS | {"last": user}).items():
         world.acting_for(owner).submit(job_id, "job.deploy.web", correlation_id="room")
     for topic in ("job.decisions", "approval.requests", "approval.events"):
@@ -47,8 +49,14 @@ def test_a_call_is_left_out_only_if_it_is_certainly_another_users(
     browser, request = web_ui.browser("ken"), web_ui.desk.find(world.request("last").request_id)
     assert request is not None
     page = browser.get(f"/requests/{request.request_id}").text
-    assert find_users(page) == marks
-    lines = describe_earlier_calls(web_ui.app_state, "ken", request)
+    calls = re.findall(r'<summary>(\s*<span class="what".*?)</summary>.*?href="/jobs\?job=([\w-]+)', page, re.DOTALL)
+    texts = {
+        name: re.sub("<.*?>", "", summary).partition("On behalf of ")[2].partition(" · ")[0] for summary, name in calls
+    }
+    assert {
+        name: text.replace(" authenticated", "").replace("claimed", "(claimed)") for name, text in texts.items()
+    } == marks
+    lines = list_earlier_calls(web_ui.app_state.reviewer_for("ken"), request)
     assert ["".join(re.findall(r", for (.*): job", line)) for line in lines] == [*marks.values()]
     for source in (page, browser.get("/jobs/last").text):
         (link,) = re.findall(r'href="(/jobs\?conversation=[^"]*)"', source)

@@ -21,11 +21,12 @@ from sluicegate.schemas.ids import token_sha256
 from sluicegate.streams.views.requests import RequestState
 from sluicegate.testing.tenant import CODEC
 from sluicegate.web.index.permits import list_question_weeks
-from sluicegate.web.site.jobs import describe_earlier_calls
 from sluicegate.web.site.permissions import ActivePolicy
+from sluicegate.web.slack.interactions import list_earlier_calls
 from tests.support.web.app import send
 from tests.support.web.web_world import WebUi
 from tests.support.worlds.probe_world import ProbeWorld, probe_files
+from tests.support.worlds.world_traces import WorldTraces
 
 QUICK_MODEL = {"catch_rate_min": 0.5, "probe_rate": 1}
 
@@ -41,6 +42,7 @@ class Office:
             person["login_sha256"] = token_sha256(f"token-{person['id']}")
         files = files | {"reviewers.yaml": yaml.safe_dump(reviewers)}
         self.ui, self.world = ui, ProbeWorld(files)
+        ui.traces = WorldTraces(self.world, ui.run_dir)
         self._read: Counter[str] = Counter()
         ui.policy = ActivePolicy(parse_bundle(files).published)
         ui.app_state.clock = lambda: self.world.log.clock_ms
@@ -108,6 +110,23 @@ def test_a_probes_page_does_not_show_its_source(open_office: Open) -> None:
     assert ("The calls before this one" in page, source.request_id in page) == (False, False)
 
 
+def test_a_probe_has_the_trace_that_its_source_had(open_office: Open) -> None:
+    """What has happened since, and how long ago that was, would show that the request is not a new one."""
+    office = open_office({"rate": 1})
+    read = office.world.send("job.crm.read", {}, "Look it up", correlation_id="chat")
+    office.world.wait(2)
+    source = office.world.refund(correlation_id="chat")
+    assert office.ui.traces is not None
+    before = office.ui.traces.read("ken", request_id=source.request_id)
+    office.world.wait(20)
+    office.world.withdraw(read)
+    office.world.send("job.crm.read", {}, "Look it up again", correlation_id="chat")
+    office.world.review(source)
+    probe = next(state for state in office.world.wait(1) if state.opened_event.source_id == source.request_id)
+    assert [(call.job_id, call.earlier_ms) for call in before.calls] == [(read, 2_000)]
+    assert office.ui.traces.read("ken", request_id=probe.request_id) == before
+
+
 def test_a_probe_has_the_end_user_of_its_source(open_office: Open) -> None:
     """Otherwise its page would mark the same user's earlier calls, which that of a real request does not."""
     office = open_office({"rate": 1})
@@ -117,18 +136,7 @@ def test_a_probe_has_the_end_user_of_its_source(open_office: Open) -> None:
     office.world.review(office.world.refund(14, "", **fields))
     (probe,) = office.world.wait(1)
     page = office.get("ken", f"/requests/{probe.request_id}").text
-    assert re.findall(r"(\w+)</q> \(claimed\)", page) == ["eve"]
-
-
-def test_a_probes_page_lists_the_calls_that_followed_its_source(open_office: Open) -> None:
-    """The agent works on until the probe appears, and a real request of that moment would list those calls."""
-    office = open_office({"rate": 1})
-    office.world.review(office.world.refund(correlation_id="chat"))
-    office.world.log.advance(100)
-    later = office.world.send("job.crm.read", {}, "Look it up", correlation_id="chat")
-    (probe,) = office.world.wait(1)
-    page = office.get("ken", f"/requests/{probe.request_id}").text
-    assert (f"/jobs/{later}" in page, f"<code>{later}</code>" in page) == (True, False)
+    assert re.findall(r"· On behalf of <q[^>]*>(\w+)</q>", page) == ["eve"]
 
 
 def test_reviewers_are_told_of_probes_until_the_last_one_has_ended(open_office: Open) -> None:
@@ -275,7 +283,7 @@ def test_a_call_that_waits_for_its_second_review_is_still_an_earlier_call(open_o
     assert [text in page for text in (f"/requests/{first.second_request_id}", "may have run")] == [True, True]
     assert [text in page for text in ("No earlier call", "Approved by a model")] == [False, False]
     (request,) = (one for one in office.ui.desk.requests() if one.request_id == second.request_id)
-    (line,) = describe_earlier_calls(office.ui.app_state, "ken", request)
+    (line,) = list_earlier_calls(office.ui.app_state.reviewer_for("ken"), request)
     assert line.startswith("waits for a second review, and may have run: job.support.refund")
 
 

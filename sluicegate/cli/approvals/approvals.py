@@ -22,7 +22,7 @@ from sluicegate.cli import output
 from sluicegate.cli.approvals.answers import load_desk_terms, open_reviewer, report_answers
 from sluicegate.cli.approvals.autonomy import preview_level, print_preview
 from sluicegate.cli.approvals.permits import ConversationOption, LimitsOption, RememberOption, choose_permit
-from sluicegate.cli.approvals.request import format_job_id, print_block, print_request
+from sluicegate.cli.approvals.request import format_job_id, print_block, print_request, print_trace
 from sluicegate.cli.options import AsPerson, JsonOption, ReasonOption
 from sluicegate.cli.output import Columns, Output, format_time_left
 from sluicegate.schemas.errors import BadInput, SluicegateError
@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from sluicegate.clients.desk.request import Request, VerdictAnswer
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.processors.reports.impact import ImpactReport
+    from sluicegate.streams.keys.traces import Trace
 
 app = typer.Typer(no_args_is_help=True, help="List, approve and deny approval requests.")
 
@@ -186,6 +187,7 @@ def show(
             return
         approval_request = _add_colleagues_result(reviewer, reviewer.show(request))
         _announce_probes(out, reviewer, [approval_request])
+        trace = _try_trace(out, reviewer, approval_request)
     next_queue = None
     if approval_request.on_timeout == "escalate" and not as_json:
         next_queue = load_desk_terms().get_next_queue(approval_request.queue, approval_request.escalations)
@@ -196,8 +198,9 @@ def show(
         if preview is not None:
             print_preview(out, preview, approval_request.level + 1)
     else:
-        out.print_json(approval_request)
+        out.print_json({**msgspec.to_builtins(approval_request), "trace": trace})
         print_request(out, approval_request, next_queue)
+        print_trace(out, trace)
     if approval_request.is_withheld:
         out.suggest("sluicegate approvals list --next")
     elif approval_request.outcome is None:
@@ -210,6 +213,17 @@ def show(
     else:
         level = f"sluicegate agents level {approval_request.agent_id}"
         out.suggest(level if approval_request.kind == "level" else f"sluicegate audit job {approval_request.job_id}")
+
+
+def _try_trace(out: Output, reviewer: Reviewer, request: Request) -> Trace | None:
+    """Return a request's trace. Print a note and return None if it cannot be loaded."""
+    from sluicegate.streams.keys.traces import Trace
+
+    try:
+        return reviewer.trace(request.request_id) if request.has_trace else Trace()
+    except SluicegateError as error:
+        out.note(f"the earlier calls cannot be shown: {escape_line(str(error), 600)}")
+        return None
 
 
 def _try_preview(out: Output, request: Request, level: int) -> ImpactReport | None:

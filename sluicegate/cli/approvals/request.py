@@ -20,6 +20,7 @@ from sluicegate.text.safe_text import escape_line
 if TYPE_CHECKING:
     from sluicegate.clients.desk.request import NamedValue, Request, RunSummary
     from sluicegate.schemas.events import Permit, Threshold
+    from sluicegate.streams.keys.traces import Trace
     from sluicegate.streams.views.requests import HistoryEntry
 
 _PAYLOAD_LABELS: Final = {"output": "output, masked", "level": "the agent's record"}
@@ -102,6 +103,15 @@ def print_request(out: Output, request: Request, next_queue: str | None = None) 
         print_block(out, "the agent's answer (not verified)", inquiry.answer or "none yet")
     if len(request.history) > 1:
         print_block(out, "history", "\n".join([_format_history_entry(entry) for entry in request.history]))
+
+
+def print_trace(out: Output, trace: Trace | None) -> None:
+    """Print the calls that led to a request, if there are any."""
+    from sluicegate.clients.desk.trace import describe_trace
+
+    if trace is not None and trace.calls:
+        heading = "the latest earlier calls (the web UI has older ones)" if trace.older else "earlier calls"
+        print_block(out, f"{heading}, oldest first", describe_trace(trace))
 
 
 def _print_effects(out: Output, request: Request) -> None:

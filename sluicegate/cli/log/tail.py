@@ -37,7 +37,7 @@ HIDDEN_EVENTS = (
     *("Handling", "Duty", "Alarm", "Question", "RequestAnswered"),
     *("LookupAwaited", "Lookup"),
     *("Compared", "Comparison", "ComparisonAnswered", "ActionEnded", "Relay", "Relayed"),
-    *("RequestTitle", "RequestTitled", "KeyIssued"),
+    *("RequestTitle", "RequestTitled", "KeyIssued", "TraceViewed"),
     *("ProbeDrawn", "ProbePlanted", "ScoresRecorded", "ModelVerdict"),
 )
 """Events that are hidden without --all: internal events, and those that repeat another event."""

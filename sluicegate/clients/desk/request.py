@@ -298,6 +298,11 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """For a closed probe, the id of the real request that it was made from."""
 
     @property
+    def has_trace(self) -> bool:
+        """Whether `Reviewer.trace` can have earlier calls for this reader: it belongs to a conversation or a run."""
+        return (bool(self.conversation) or self.agent_id.startswith(WORKFLOW)) and not self.is_withheld
+
+    @property
     def lookup_source(self) -> str:
         """Who has answered the job's lookup: `worker` or `application`; empty if its action has no lookup."""
         return next((source for _, source in self.facts.values() if source in LOOKUP_SOURCES), "")

@@ -26,9 +26,11 @@ from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_j
 from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof, withhold_measurements
 from sluicegate.web.jobs.timeline import build_timeline, explain_withheld_output
+from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.site.jobs import attach_readable_titles, find_hidden_jobs, find_possible_probes, list_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, RequestContext
+from sluicegate.web.site.traces import load_job_trace
 
 NEIGHBOURS: Final = 3
 """How many of the agent's jobs are shown before this one, and after it."""
@@ -133,9 +135,10 @@ def _render_job(
         list_jobs(ctx, JobQuery(agent=job.agent, sort=sort, after=(0, job.at_ms, job.id, 0)), NEIGHBOURS, hidden).jobs
         for sort in ("newest", "oldest")
     )
-    return ctx.render(
-        "job.html", **_build_context(ctx, details, records), before=before[::-1], after=after, earlier=earlier
-    )
+    # The page's script asks for `events` again and again, and replaces only the timeline.
+    trace = None if ctx.query_param("events") else load_job_trace(ctx, job)
+    context = _build_context(ctx, details, records) | {"trace": trace, "split_into_fields": split_into_fields}
+    return ctx.render("job.html", **context, before=before[::-1], after=after, earlier=earlier)
 
 
 def _download_proof(ctx: RequestContext, job_id: str, agent: str) -> Response:

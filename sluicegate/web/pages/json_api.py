@@ -28,6 +28,7 @@ from sluicegate.clients.desk.scores import PersonScore, Scoreboard
 from sluicegate.policies.authoring.explain import Explanation
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.schemas.codec import from_builtins
+from sluicegate.streams.keys.traces import Trace
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.jobs import job_page, list_page
 from sluicegate.web.pages import control_pages, people_pages, permit_pages
@@ -103,6 +104,13 @@ def _get_request(ctx: RequestContext) -> Response:
     return ctx.json(RequestDetails(_hide_job_id(ctx, request), hidden_reason, similar))
 
 
+def _get_trace(ctx: RequestContext) -> Response:
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    if request.is_withheld or request_page.get_user_keys(ctx) is None:
+        raise HttpError(HTTPStatus.FORBIDDEN, request_page.explain_hidden(request))
+    return ctx.json(ctx.app_state.reviewer_for(ctx.me.id).trace(request.request_id, before=ctx.query_param("before")))
+
+
 def _make_action_handler(action_name: str) -> Callable[[RequestContext], Response]:
     def handle(ctx: RequestContext) -> Response:
         _, desk_answer = perform_action(ctx, action_name, ctx.parse_json(ACTIONS[action_name].body_type))
@@ -161,6 +169,13 @@ API_ROUTES: Final = (
         response_type=list[Request],
     ),
     _make_route("GET", "/requests/{request_id}", _get_request, "One request in full", response_type=RequestDetails),
+    _make_route(
+        "GET",
+        "/requests/{request_id}/trace",
+        _get_trace,
+        "The calls that led to a request; `before` takes the field `older` of an earlier answer",
+        response_type=Trace,
+    ),
     *[
         _make_route(
             "POST",

@@ -20,8 +20,8 @@ from starlette.responses import Response
 
 from sluicegate.files.faults import Fault
 from sluicegate.policies.authoring.export import export_document
-from sluicegate.policies.changes.formatting import clip
 from sluicegate.policies.parsing.faults import PolicyFaults
+from sluicegate.policies.rules.formatting import clip
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.web.index.search import JobRow, load_jobs

@@ -21,9 +21,9 @@ from babel.lists import format_list
 from markupsafe import Markup
 
 from sluicegate.policies.authoring.listing import DeadRuleCause, ListedRule
-from sluicegate.policies.changes.formatting import ITEMS_SHOWN_MAX, quote_value
 from sluicegate.policies.rules.conditions import Condition
 from sluicegate.policies.rules.facts import FactTest
+from sluicegate.policies.rules.formatting import ITEMS_SHOWN_MAX, quote_value
 from sluicegate.policies.rules.windows import COUNT, parse_window
 from sluicegate.text.safe_text import escape_text
 from sluicegate.web.site import ui_text

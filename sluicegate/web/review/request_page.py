@@ -27,11 +27,11 @@ from sluicegate.web.review.limits import build_limit_fields
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
 from sluicegate.web.site import ui_text
-from sluicegate.web.site.jobs import list_earlier_calls
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import PENDING_STATES
 from sluicegate.web.site.permit_form import PermitOffer, collect_values, describe_conversation_permit
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
+from sluicegate.web.site.traces import load_request_trace
 
 SIMILAR_MAX: Final = 5
 HISTORY_MAX: Final = 500
@@ -238,7 +238,7 @@ def render_request_page(
         offer=get_offer(request),
         conversation_sentence="" if too_large else describe_conversation_permit(request, _),
         confirmation=confirmation,
-        earlier_calls=[] if ctx.is_partial else list_earlier_calls(ctx.app_state, ctx.me.id, request),
+        trace=None if ctx.is_partial else load_request_trace(ctx, request),
         notice=notice or ctx.notice,
         raw=raw,
     )

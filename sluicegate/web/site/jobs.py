@@ -14,13 +14,8 @@ gets their titles from `attach_readable_titles`, because a title quotes the payl
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 from functools import partial
-from typing import Final, NamedTuple
 
-from sluicegate.clients.desk.request import Request
-from sluicegate.schemas.end_users import get_user
-from sluicegate.schemas.errors import Unavailable
 from sluicegate.web.index.search import (
     JobQuery,
     JobRow,
@@ -30,18 +25,7 @@ from sluicegate.web.index.search import (
     search_jobs,
 )
 from sluicegate.web.site.app_state import AppState
-from sluicegate.web.site.job_text import get_user_filter
 from sluicegate.web.site.request_context import RequestContext
-
-EARLIER_CALLS_MAX: Final = 10
-
-
-class EarlierCall(NamedTuple):
-    """A job in a request's conversation. If it has an open ``review``, show only that: the job has the verdict."""
-
-    job: JobRow
-    review: Request | None
-    names_other_user: bool
 
 
 def find_hidden_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
@@ -60,13 +44,10 @@ def find_blind_jobs(ctx: RequestContext) -> set[tuple[str, str]]:
     They are left out and not masked, because filters, order and an edited amount would reveal the first verdict.
     Auditors decide nothing, so nothing is hidden from them. This reads the desk, because the index may lag.
     """
-    return {*_find_blind_reviews(ctx.app_state, ctx.me.id)} if ctx.me.may("decide") else set()
-
-
-def _find_blind_reviews(state: AppState, me: str) -> dict[tuple[str, str], Request]:
+    me = ctx.me.id
     return {
-        (request.agent_id, request.job_id): request
-        for request in state.desk.second_reviews(me)
+        (request.agent_id, request.job_id)
+        for request in (ctx.app_state.desk.second_reviews(me) if ctx.me.may("decide") else ())
         if request.blind or (request.kind == "second_review" and me not in request.excluded)
     }
 
@@ -99,48 +80,3 @@ def attach_readable_titles(state: AppState, person: str, jobs: Sequence[JobRow])
         rows = {row for row, name, has_decided in requests if has_decided or name in readable_ids}
         jobs = [job for job in jobs if job.id in rows]
     state.titles.attach_titles(jobs)
-
-
-def list_earlier_calls(state: AppState, person: str, request: Request) -> list[EarlierCall]:
-    """Return the last jobs of a request's conversation before its own, oldest first; none without the index.
-
-    A job is left out only if both users are authenticated and differ, as for a standing denial. The reviewer could
-    otherwise take a repeated payment for the first one.
-    """
-    jobs: list[JobRow] = []
-    if request.conversation:
-        source_id = request.source_id or state.desk.probe_sources().get(request.request_id)
-        real = (state.desk.find(source_id) if source_id else None) or request  # a probe takes the place of its source
-        query = JobQuery(
-            conversation=request.conversation,
-            agent=request.agent_id,
-            user=get_user_filter(request),
-            to_ms=request.created_at_ms + 1,
-        )
-        with suppress(Unavailable):
-            hidden = {(real.agent_id, real.job_id)}
-            jobs = search_jobs(state.index, query, EARLIER_CALLS_MAX, now_ms=state.clock(), hidden=hidden).jobs
-            attach_readable_titles(state, person, jobs)
-    reviews = _find_blind_reviews(state, person) if jobs else {}
-    return [
-        EarlierCall(job, reviews.get((job.agent, job.job_id)), _names_other_user(job, request))
-        for job in reversed(jobs)
-    ]
-
-
-def _names_other_user(job: JobRow, request: Request) -> bool:
-    """Return whether a job names another user than a request. A claimed user is not the authenticated one."""
-    user, own = get_user(job), get_user(request)
-    return user.id is not None and (user.id, user.is_authenticated) != (own.id, own.is_authenticated)
-
-
-def describe_earlier_calls(state: AppState, person: str, request: Request) -> list[str]:
-    """Return the jobs of `list_earlier_calls` as one line of text each, for a dialog in Slack."""
-    lines = []
-    for job, review, names_other_user in list_earlier_calls(state, person, request):
-        title = job.title if review is None else review.title
-        outcome = (job.outcome or "open") if review is None else "waits for a second review, and may have run"
-        if names_other_user:
-            outcome += f", for {job.on_behalf_of}{'' if get_user(job).is_authenticated else ' (claimed)'}"
-        lines.append(f"{outcome}: {job.topic}{f' ({title.line})' if title else ''}")
-    return lines

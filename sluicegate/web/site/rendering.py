@@ -18,7 +18,7 @@ from markupsafe import Markup, escape
 
 from sluicegate.clients.desk.request import get_shown_job_id, is_model_sign_off
 from sluicegate.text.safe_text import escape_text
-from sluicegate.web.site import job_text, reason_text, track_record, ui_text
+from sluicegate.web.site import job_text, reason_text, traces, track_record, ui_text
 from sluicegate.web.site.language import N_, _, format_local_time, format_number, get_locale
 
 PACKAGE_DIR: Final = resources.files("sluicegate.web")
@@ -78,7 +78,7 @@ def get_environment() -> Environment:
         auto_reload=False,
     )
     env.globals.update(static=static, ui_text=ui_text, _=_gettext, ngettext=_ngettext, N_=N_, get_locale=get_locale)
-    env.globals.update(job_text=job_text, reason_text=reason_text, track_record=track_record)
+    env.globals.update(job_text=job_text, reason_text=reason_text, traces=traces, track_record=track_record)
     env.globals.update(get_shown_job_id=get_shown_job_id, is_model_sign_off=is_model_sign_off)
     env.filters.update(
         local_time=format_local_time, number=format_number, iso_time=format_iso_time, duration=ui_text.format_duration

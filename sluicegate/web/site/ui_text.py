@@ -23,6 +23,7 @@ import msgspec
 from sluicegate.clients.desk.request import Request, VerdictAnswer, is_model_sign_off
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.facts import SUMMABLE_FACTS
+from sluicegate.schemas.events import LOOKUP_SOURCES
 from sluicegate.streams.views.requests import HistoryEntry
 from sluicegate.text.fact_sources import BASELINES, describe_source
 from sluicegate.web.site.language import N_, _, format_number, ngettext
@@ -108,7 +109,7 @@ MODEL_STATUSES: Final = {
 }
 """The label and the colour of a model's status under a rule."""
 FIGURES_MAX: Final = 2
-"""How many facts `format_key_facts` returns."""
+"""How many facts `list_key_facts` returns."""
 
 
 def get_kind_label(request: Request) -> str:
@@ -151,20 +152,24 @@ def describe_origin(source: str) -> str:
     return f"{words}, {source}" if source in BASELINES else words
 
 
-def format_key_facts(request: Request) -> list[str]:
-    """Format the amount and the number of affected people, wherever they come from, and other facts of the payload."""
+def list_key_facts(request: Request) -> list[tuple[str, str]]:
+    """Format the amount, the number of affected people and the payload's other facts, each with its origin.
+
+    The origin is `looked_up`, `claimed`, or empty for an amount in the payload, which is the amount that will move.
+    """
     facts = {
-        name: value
+        name: (value, "looked_up" if source in LOOKUP_SOURCES else "" if name == "amount_usd" else "claimed")
         for name, (value, source) in request.facts.items()
         if (source == "payload" or name in SUMMABLE_FACTS) and value is not None
     }
     texts = []
-    if "amount_usd" in facts:
-        texts.append(format_usd(facts.pop("amount_usd")))
-    if "affected_users" in facts:
-        people = round(facts.pop("affected_users"))
-        texts.append(ngettext("{count} person", "{count} people", people))
-    texts += [f"{name.replace('_', ' ')} {format_fact_value(value)}" for name, value in facts.items()]
+    if amount := facts.pop("amount_usd", None):
+        texts.append((format_usd(amount[0]), amount[1]))
+    if people := facts.pop("affected_users", None):
+        texts.append((ngettext("{count} person", "{count} people", round(people[0])), people[1]))
+    texts += [
+        (f"{name.replace('_', ' ')} {format_fact_value(value)}", origin) for name, (value, origin) in facts.items()
+    ]
     return texts[:FIGURES_MAX]
 
 

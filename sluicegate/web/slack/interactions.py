@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +20,7 @@ from slack_sdk import WebClient
 from slack_sdk.errors import SlackClientError
 
 from sluicegate.clients.desk.request import describe_probe_result
+from sluicegate.clients.desk.trace import summarise_call
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.process.slack import REVIEW
 from sluicegate.web.site.permit_form import describe_conversation_permit
@@ -36,13 +37,13 @@ log = logging.getLogger(__name__)
 THREADS_MAX: Final = 4
 PENDING_MAX: Final = 200
 DESK_TIMEOUT_SEC: Final = 20.0
+EARLIER_CALLS_MAX: Final = 10
 
 
 class SlackInteractions:
     """Processes interactions that are known to come from Slack. Thread-safe. Call ``close`` at the end.
 
-    ``reviewer_for`` raises SluicegateError if this machine has no key for a person. ``list_earlier_calls`` gives one
-    line for each call that came before a request in its conversation.
+    ``reviewer_for`` raises SluicegateError if this machine has no key for a person.
     """
 
     def __init__(
@@ -50,10 +51,8 @@ class SlackInteractions:
         client: WebClient,
         policy: Callable[[], ActivePolicy],
         reviewer_for: Callable[[str], Reviewer],
-        list_earlier_calls: Callable[[str, Request], Sequence[str]],
     ) -> None:
         self._client, self._policy, self._reviewer_for = client, policy, reviewer_for
-        self._list_earlier_calls = list_earlier_calls
         self._pending_slots = threading.BoundedSemaphore(PENDING_MAX)
         self._pool = ThreadPoolExecutor(THREADS_MAX, thread_name_prefix="slack")
 
@@ -142,7 +141,7 @@ class SlackInteractions:
         request = reviewer.desk_view.find(request_id, reviewer.keys, reader=reviewer.person_id) or request
         if request.is_withheld:
             raise BadInput("you may not decide this request; another person must")
-        content = dialogs.list_content(request, self._list_earlier_calls(reviewer.person_id, request))
+        content = dialogs.list_content(request, list_earlier_calls(reviewer, request))
         if content is not None:
             reviewer.record_access(request_id, whole=True)
         return dialogs.build_form(request_id, content, describe_conversation_permit(request))
@@ -180,3 +179,12 @@ def _describe_answer(verdict_name: str, answer: VerdictAnswer) -> str:
     if answer.status == "refused":
         return f"Your {verdict_name} was refused ({answer.code}): {answer.message}"
     return f"No answer yet. Your {verdict_name} is saved and will be processed."
+
+
+def list_earlier_calls(reviewer: Reviewer, request: Request) -> list[str]:
+    """Return one line for each of a request's latest earlier calls. Their arguments and results stay out of Slack."""
+    try:
+        calls = reviewer.trace(request.request_id).calls if request.has_trace else ()
+    except SluicegateError as error:
+        return [f"They cannot be shown: {error}."]
+    return [summarise_call(call) for call in calls[-EARLIER_CALLS_MAX:]]

@@ -12,7 +12,7 @@ import threading
 import time
 import urllib.parse
 from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final
 
@@ -29,7 +29,6 @@ from sluicegate.web.site.app_state import SlackReply
 from sluicegate.web.slack.interactions import SlackInteractions
 
 if TYPE_CHECKING:
-    from sluicegate.clients.desk.request import Request
     from sluicegate.clients.reviewer import Reviewer
     from sluicegate.web.site.permissions import ActivePolicy
 
@@ -115,7 +114,6 @@ def start_slack(
     slack: SlackEntry,
     policy: Callable[[], ActivePolicy],
     reviewer_for: Callable[[str], Reviewer],
-    list_earlier_calls: Callable[[str, Request], Sequence[str]],
 ) -> SignedRequests | None:
     """Answer interactions until the stack closes. Return the handler of requests, if there is a signing secret.
 
@@ -123,7 +121,7 @@ def start_slack(
     """
     token, url = slack.token.read("the token of Slack"), f"{slack.url.rstrip('/')}/"
     client = create_slack_client(token, url, timeout=SLACK_SEC_MAX, logger=_SDK_LOG)
-    interactions = SlackInteractions(client, policy, reviewer_for, list_earlier_calls)
+    interactions = SlackInteractions(client, policy, reviewer_for)
     stack.callback(interactions.close)
     if slack.app_token is not None:
         stack.callback(SocketListener(slack.app_token.read("the app token of Slack"), client, interactions).close)

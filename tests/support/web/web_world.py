@@ -42,6 +42,8 @@ from sluicegate.schemas.sealing import NoKeyring
 from sluicegate.schemas.titles import KeyringTitleReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.control.state import ControlState
+from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
+from sluicegate.streams.keys.traces import Trace
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
@@ -56,6 +58,7 @@ from sluicegate.web.site.app_state import AppState, CommandResult, ControlStatus
 from sluicegate.web.site.outbox import Outbox
 from sluicegate.web.site.permissions import ActivePolicy
 from tests.support.web.policy_world import keyless_publishing
+from tests.support.worlds.world_traces import WorldTraces
 
 ROLES = {"ken": ["approver"], "rosa": ["approver", "operator"], "mei": ["approver", "lead"], "ada": ["auditor"]}
 NUMBERS = count(1)
@@ -286,6 +289,15 @@ class FakeReviewer:
         if not once:
             self._page.looks.put((self._person, request_id, shown_ms))
 
+    def trace(self, request_id: str, *, before: str = "") -> Trace:
+        traces = self._page.traces
+        return Trace() if traces is None else traces.read(self._person, request_id=request_id, before=before)
+
+    def job_trace(self, *job: Any, before: str = "") -> Trace:
+        if self._page.traces is None:
+            raise KeyRefused(NOT_A_READER, "this test has no traces")
+        return self._page.traces.read(self._person, job=job, before=before)
+
     def view(self, request_id: str, timeout_sec: float) -> str:
         self._page.done.append((self._person, "view", request_id))
         return '{"token":"unmasked"}'
@@ -373,6 +385,7 @@ class WebUi:
         self.looks: queue.SimpleQueue[tuple[Any, ...]] = queue.SimpleQueue()
         self.answer = VerdictAnswer(request_id="", verdict_id="v", status="accepted")
         self.policy = POLICY
+        self.traces: WorldTraces | None = None
         self.run_dir = run_dir
         sessions = Sessions(b"k" * KEY_BYTES, run_dir / "logouts")
         self.app_state = AppState(

@@ -25,9 +25,10 @@ class KeyAccess:
         self._world = world
         self._read_counts = {"approval.requests": 0, "approval.events": 0}
         self.fold = DeskFold()
-        self.check = GroundChecker(
+        self.grounds = GroundChecker(
             self, self._find_permits, self.get_control, self.get_control, lambda: world.log.clock_ms
-        ).check
+        )
+        self.check = self.grounds.check
 
     def read(self, query: Callable[[RequestsView], T], is_enough: Callable[[T], bool]) -> T:
         new = {topic: self._world.log.records(topic)[count:] for topic, count in self._read_counts.items()}

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from sluicegate.processors.keys.ledger import KeyManager, LogEntry
-from sluicegate.schemas.events import KeyIssued
+from sluicegate.processors.keys.ledger import AccessEvent, KeyManager, LogEntry
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.keys.store import KeyEvent, KeyStore
 
@@ -15,7 +14,7 @@ class MemoryKeyLog:
 
     def __init__(self, events: list[KeyEvent]) -> None:
         self._events = events
-        self.issued: list[KeyIssued] = []
+        self.issued: list[AccessEvent] = []
         self.records_read = 0
 
     def read(self, start: int) -> Iterator[list[LogEntry]]:
@@ -23,9 +22,9 @@ class MemoryKeyLog:
             self.records_read += len(entries)
             yield entries
 
-    def write(self, *events: KeyEvent | KeyIssued) -> None:
+    def write(self, *events: KeyEvent | AccessEvent) -> None:
         for event in events:
-            if isinstance(event, KeyIssued):
+            if isinstance(event, AccessEvent):
                 self.issued.append(event)
             else:
                 self._events.append(event)

@@ -1,4 +1,4 @@
-"""Format rules and values for a policy diff.
+"""Format rules and values for a policy diff, and for the reason of a rule that gives none.
 
     >>> describe_rule({"match": {"topics": ["job.refund"], "amount_usd_above": 100}, "decision": "require_approval"})
     'ask a person on `job.refund` when `amount_usd` above `100`'
