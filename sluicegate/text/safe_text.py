@@ -12,6 +12,7 @@ characters are either made visible or removed:
 
 from __future__ import annotations
 
+import json
 import re
 import unicodedata
 from typing import Final
@@ -26,6 +27,9 @@ BLANK: Final = re.compile(
 _TERMINAL_ESCAPE: Final = re.compile(r"(?:\x1b\[|\x9b)[0-?]*[ -/]*[@-~]|\x1b[@-Z\\-_]")
 _HIDDEN_CATEGORIES: Final = frozenset(("Cc", "Cf", "Cs", "Co", "Cn", "Zl", "Zp"))
 """Unicode categories of control, format and unassigned characters."""
+_ASTRAL: Final = re.compile("[\U00010000-\U0010ffff]")
+_LINE_END: Final = re.compile("\r\n|[\r\x0b\x0c\x85\u2028\u2029]")
+_KEPT_FOR_EDITING: Final = frozenset("\n\t\u200c\u200d\ufe0f")
 
 
 def _is_hidden(character: str) -> bool:
@@ -48,6 +52,27 @@ def escape_text(text: str) -> str:
     if text.isascii() and text.replace("\n", "").isprintable():
         return text
     return "".join([f"\\u{ord(char):04x}" if char != "\n" and _is_hidden(char) else char for char in text])
+
+
+def escape_json(text: str) -> str:
+    r"""As `escape_text`, for JSON. The result is JSON with the same value, because each escape has four digits.
+
+    >>> print(escape_json('"\U000e0041"'))
+    "\udb40\udc41"
+    """
+    with_pairs = _ASTRAL.sub(lambda match: json.dumps(match[0])[1:-1] if _is_hidden(match[0]) else match[0], text)
+    return escape_text(with_pairs)
+
+
+def strip_to_editable(text: str) -> str:
+    r"""Return a text for a person to edit, with `\n` for each line end and without hidden characters.
+
+    An escape would become a part of the edited text. Tabs, and the joiners that emoji and Persian need, are kept.
+
+    >>> strip_to_editable("Dear\u202e Ann,\r\n\tthanks")
+    'Dear Ann,\n\tthanks'
+    """
+    return "".join([char for char in _LINE_END.sub("\n", text) if char in _KEPT_FOR_EDITING or not _is_hidden(char)])
 
 
 def strip_to_line(text: str, chars_max: int) -> str:

@@ -83,6 +83,9 @@ HTML_ROUTES: Final = (
         method="POST", path="/requests/{request_id}/view", handler=action_forms.show_unmasked, required_right="decide"
     ),
     Route(
+        method="POST", path="/requests/{request_id}/changes", handler=action_forms.show_changes, required_right="decide"
+    ),
+    Route(
         method="POST", path="/requests/{request_id}/{word}", handler=action_forms.handle_action, required_right="decide"
     ),
     Route(method="GET", path="/me", handler=people_pages.show_my_work, required_right="decide"),

@@ -72,6 +72,8 @@ class OutboundPiece(msgspec.Struct, frozen=True):
     text: str
     is_marked: bool
     labels: tuple[str, ...]
+    end: int
+    """Where the part ends in the exact text, in characters. ``text`` is escaped, and may be shortened."""
 
 
 class OutboundText(msgspec.Struct, frozen=True):
@@ -148,7 +150,7 @@ def _split(text: str, findings: Sequence[TextFinding]) -> Iterator[OutboundPiece
     for left, right in pairwise(cuts):
         is_marked = any(start <= left < end for start, end, _ in spans)
         labels = dict.fromkeys(label for _, end, label in spans if end == right)
-        yield OutboundPiece(escape_text(shorten_piece(text[left:right])), is_marked, tuple(labels))
+        yield OutboundPiece(escape_text(shorten_piece(text[left:right])), is_marked, tuple(labels), right)
 
 
 def _format_label(finding: TextFinding) -> str:

@@ -42,7 +42,7 @@ from sluicegate.schemas.titles import KeyringTitleReader, Title
 from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
 from sluicegate.streams.views.requests import HistoryEntry, Inquiry, Vote
 from sluicegate.text.fact_sources import describe_source, format_value
-from sluicegate.text.safe_text import escape_line, escape_text
+from sluicegate.text.safe_text import escape_json, escape_line, escape_text
 
 DEFAULT_DESK: Final = "desk"
 LINE_CHARS_MAX: Final = 100
@@ -447,7 +447,7 @@ def _decrypt_json(sealed: Sealed, keys: Keyring) -> Any:
 
 
 def _format_json(value: Any, indent: int | None = 2) -> str:
-    return escape_text(json.dumps(value, ensure_ascii=False, indent=indent))
+    return escape_json(json.dumps(value, ensure_ascii=False, indent=indent))
 
 
 class SealedTexts(msgspec.Struct, frozen=True, kw_only=True):

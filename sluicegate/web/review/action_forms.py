@@ -19,11 +19,11 @@ from sluicegate.web.review import delivery, request_page
 from sluicegate.web.review.actions import (
     ACTIONS,
     DESK_TIMEOUT_SEC,
-    EDIT_FIELD_PREFIX,
     parse_action_form,
     perform_action,
     validate_action,
 )
+from sluicegate.web.review.edits import EDIT_FIELD_PREFIX, Editor, collect_changes
 from sluicegate.web.review.limits import LIMIT_FIELD_PREFIX
 from sluicegate.web.review.queue_page import build_filter_query
 from sluicegate.web.site import permit_form, ui_text
@@ -57,7 +57,7 @@ def handle_action(ctx: RequestContext) -> Response:
 
 
 def _render_form_error(ctx: RequestContext, request: Request, message: str) -> Response:
-    form_values = {**_collect_form_values(ctx), "word": ctx.path_param("word")}
+    form_values = {**_collect_form_values(ctx, request), "word": ctx.path_param("word")}
     return request_page.render_request_page(
         ctx, request, status=HTTPStatus.BAD_REQUEST, notice=Notice(message, "bad"), form_values=form_values
     )
@@ -74,11 +74,12 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     if permit is not None and not permit_form.is_conversation_permit(request, permit):
         confirmation = permit_form.build_confirmation(ctx.form, request_page.get_offer(request), permit)
     if confirmation is not None:
-        values = _collect_form_values(ctx)
+        values = _collect_form_values(ctx, request)
         return request_page.render_request_page(ctx, request, form_values=values, confirmation=confirmation)
     reviewer = ctx.app_state.reviewer_for(me)
+    values = _collect_form_values(ctx, request)
     entry = delivery.enqueue_decision(
-        ctx, [request], action_name, _collect_form_values(ctx), lambda: [action.perform(reviewer, request, body)]
+        ctx, [request], action_name, values, lambda: [action.perform(reviewer, request, body)]
     )
     if entry.state == "refused":
         return ctx.redirect(f"/requests/{request.request_id}{build_filter_query(ctx)}")
@@ -91,7 +92,7 @@ def _submit_decision(ctx: RequestContext, request: Request, action_name: str, bo
     return ctx.redirect(f"/{build_filter_query(ctx)}")
 
 
-def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
+def _collect_form_values(ctx: RequestContext, request: Request) -> dict[str, Any]:
     """Collect the submitted values, so that the form can be shown again."""
     form = ctx.form
     fields = {name: form[name][-1] for name in request_page.FIELDS if name in form}
@@ -100,12 +101,25 @@ def _collect_form_values(ctx: RequestContext) -> dict[str, Any]:
         if name.startswith(LIMIT_FIELD_PREFIX) and values[-1]:
             key = name.removeprefix(LIMIT_FIELD_PREFIX)
             limits[key] = values if key in limits else values[-1]
-    edits = {
-        name.removeprefix(EDIT_FIELD_PREFIX): values[-1]
-        for name, values in form.items()
-        if name.startswith(EDIT_FIELD_PREFIX) and values[-1]
-    }
+    edit_fields = request_page.list_edit_fields(ctx, request)
+    # A field that the request does not offer is left out. Its error must not keep anybody from denying.
+    offered = {key: values for key, values in form.items() if key.removeprefix(EDIT_FIELD_PREFIX) in edit_fields}
+    edits = collect_changes(offered, edit_fields)
     return {**fields, "limits": limits, "edits": edits, "permit": permit_form.collect_values(form)}
+
+
+def show_changes(ctx: RequestContext) -> Response:
+    """Show a letter with the changes that the form has. Nothing is stored or sent. The script gets only the texts."""
+    request = request_page.get_request(ctx, ctx.path_param("request_id"))
+    form_values = _collect_form_values(ctx, request)
+    if not ctx.is_partial:
+        return request_page.render_request_page(ctx, request, form_values=form_values)
+    letter = request_page.get_letter(ctx, request)
+    if letter is None:
+        raise HttpError(HTTPStatus.NOT_FOUND, request_page.explain_hidden(request) or _("this request has no letter"))
+    request_page.record_look(ctx, request, whole=False, once=True)
+    editor = Editor(request_page.list_edit_fields(ctx, request), form_values["edits"])
+    return ctx.render("letter_texts.html", letter=letter, edited=editor.edited)
 
 
 def show_unmasked(ctx: RequestContext) -> Response:

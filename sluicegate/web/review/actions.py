@@ -25,6 +25,7 @@ from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.records import Permit, Severity
 from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.web.review import request_page
+from sluicegate.web.review.edits import parse_edits
 from sluicegate.web.review.limits import parse_limits
 from sluicegate.web.site import permit_form
 from sluicegate.web.site.language import N_, _
@@ -35,7 +36,6 @@ if TYPE_CHECKING:
 
 DESK_TIMEOUT_SEC: Final = 20.0
 """How long a handler waits for the desk's answer. After a timeout, the desk still processes what was sent."""
-EDIT_FIELD_PREFIX: Final = "edit."
 
 
 class ApproveBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -302,11 +302,6 @@ def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -
             )
         except msgspec.ValidationError as error:
             raise BadInput(_("a field is missing or invalid: {error}", error=error)) from None
-    edits = {
-        name.removeprefix(EDIT_FIELD_PREFIX): _parse_json_or_text(text)
-        for name, text in fields.items()
-        if name.startswith(EDIT_FIELD_PREFIX) and text
-    }
     permit: Permit | None
     if fields.get("covers") == permit_form.CONVERSATION:
         permit = permit_form.parse_conversation_permit(ctx.form, request)
@@ -315,15 +310,7 @@ def parse_action_form(ctx: RequestContext, request: Request, action_name: str) -
     return ApproveBody(
         reason=fields.get("reason", ""),
         constraints=parse_limits(ctx.form, request.constraints, ctx.policy.compiled),
-        edits=edits,
+        edits=parse_edits(ctx.form, request, request_page.list_edit_fields(ctx, request)),
         permit=permit,
         choice=fields.get("choice") or None,
     )
-
-
-def _parse_json_or_text(text: str) -> Any:
-    """Parse typed input as JSON; return it as text if that fails."""
-    try:
-        return json.loads(text)
-    except (ValueError, RecursionError):
-        return text

@@ -121,6 +121,8 @@ def _render_batch(ctx: RequestContext, request_ids: list[str], reason: str, faul
         why_hidden=request_page.explain_hidden,
         list_limits=lambda request: build_limit_fields(request.constraints, ctx.policy.compiled.constraint_types)[0],
         split_into_fields=split_into_fields,
+        get_letter=lambda request: request_page.get_letter(ctx, request),
+        editor=None,
         filter_query=queue_page.build_filter_query(ctx),
     )
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Final, Literal
 
 import msgspec
@@ -133,6 +133,12 @@ def _is_simple(value: Any) -> bool:
     if isinstance(value, str):
         return not ("\n" in value or parse_image(value))
     return not isinstance(value, dict | list)
+
+
+def format_path(steps: Sequence[str | int]) -> str:
+    """Return the `PayloadField.path` of the value that these keys and indexes lead to."""
+    path = "".join(f"[{step}]" if isinstance(step, int) else f".{_format_key(step)}" for step in steps)
+    return path.removeprefix(".")
 
 
 def _format_key(name: str) -> str:

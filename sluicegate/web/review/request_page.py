@@ -14,6 +14,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from functools import partial
 from http import HTTPStatus
 from typing import Any, Final
 
@@ -23,9 +24,12 @@ from starlette.responses import Response
 from sluicegate.clients.desk.request import Request, withhold
 from sluicegate.schemas.errors import BadInput, SluicegateError, Unavailable
 from sluicegate.streams.process.threads import start_thread
+from sluicegate.web.review.edits import EditField, Editor, build_edit_fields
+from sluicegate.web.review.letters import Letter, find_letter
 from sluicegate.web.review.limits import build_limit_fields
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
+from sluicegate.web.review.queue_view import QueueView
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.jobs import list_earlier_calls
 from sluicegate.web.site.language import _
@@ -100,6 +104,16 @@ def explain_hidden(request: Request) -> str:
     return _("Some of the content cannot be decrypted: the key service is unavailable, or the key was erased.")
 
 
+def get_letter(ctx: RequestContext, request: Request) -> Letter | None:
+    """Return a request's payload as a letter; None if it is none, or is too long to be shown."""
+    return None if is_too_long(request) else find_letter(ctx.policy.compiled, request)
+
+
+def list_edit_fields(ctx: RequestContext, request: Request) -> dict[str, EditField]:
+    """Return the fields with which a request's payload can be edited, by name."""
+    return {} if is_too_long(request) else build_edit_fields(request, get_letter(ctx, request))
+
+
 def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarRequests:
     """Find earlier requests for the same topic under the same rules."""
     # Its source would give a probe away, and so would a list that differs from those on other pages.
@@ -116,7 +130,9 @@ def find_similar_requests(ctx: RequestContext, request: Request) -> SimilarReque
     unedited = (other for other in similar if not any(vote.edited for vote in other.votes))
     last_approved = next((other for other in unedited if other.outcome == "approved"), None)
     before = None
-    if last_approved is not None and not request.is_withheld and request.kind in ("intent", "second_review"):
+    is_compared = not request.is_withheld and request.kind in ("intent", "second_review")
+    # The last approved letter went to somebody else, so its differences would only be in the way.
+    if last_approved is not None and is_compared and get_letter(ctx, request) is None:
         before = ctx.app_state.desk.find(last_approved.request_id, get_user_keys(ctx), reader=ctx.me.id)
     return SimilarRequests(
         similar=similar[:SIMILAR_MAX],
@@ -177,6 +193,16 @@ def can_approve_together(first: Request, second: Request) -> bool:
     return is_same_kind and all(request.tier != "high" and not request.choices for request in (first, second))
 
 
+def _build_editor(
+    ctx: RequestContext, queue_view: QueueView, request: Request, typed: Mapping[str, str | None]
+) -> Editor | None:
+    """Return the editor of a payload; None unless the page has a form whose edits the desk would accept."""
+    is_blocked = queue_view.build_item(request).blocked_reason and not request.held_by(ctx.me.id)
+    if ctx.is_partial or request.outcome is not None or is_blocked or not queue_view.can_edit(request):
+        return None
+    return Editor(list_edit_fields(ctx, request), typed)
+
+
 def render_request_page(
     ctx: RequestContext,
     request: Request,
@@ -219,7 +245,8 @@ def render_request_page(
         status=status,
         request=request,
         item=queue_view.build_item(request),
-        can_edit=queue_view.can_edit(request),
+        editor=_build_editor(ctx, queue_view, request, form_values.get("edits", {})),
+        get_letter=partial(get_letter, ctx),
         similar_requests=similar,
         split_into_fields=split_into_fields,
         is_partial=ctx.is_partial,

@@ -164,7 +164,7 @@ class Outbox:
 
     def _write(self, entry: OutboxEntry) -> None:
         # Edits are parts of a payload, which is never stored unencrypted. Only their paths are kept.
-        edits = dict.fromkeys(entry.given.get("edits", ()), "")
+        edits = dict.fromkeys(entry.given.get("edits", ()))
         save_json(self._folder / f"{entry.id}.json", replace(entry, given={**entry.given, "edits": edits}))
 
 

@@ -229,7 +229,8 @@ on("submit", async (event) => {
 const draftKey = (form) => `draft/${person()}/${form.dataset.draft}`;
 const draft = (key) => withStorage((store) => JSON.parse(store.getItem(key)));
 // That somebody has read a request is never filled in for them.
-const fieldsOf = (form) => all("textarea, select, input[name]:not([type=hidden], [name=id])", form);
+const DRAFTED = "textarea, select, input[name]:not([type=hidden], [name=id])";
+const fieldsOf = (form) => form.elements ? [...form.elements].filter((field) => field.matches(DRAFTED)) : all(DRAFTED, form);
 const draftSlot = (field) => field.type === "checkbox" ? [`${field.name}=${field.value}`, "checked"] : [field.name, "value"];
 
 function dropDrafts(unwanted) {
@@ -256,7 +257,7 @@ const inTurn = (work) => draftWork = draftWork.then(work).catch(() => false);
 const valuesOf = (form) => Object.fromEntries(fieldsOf(form).map((field) => [draftSlot(field)[0], field[draftSlot(field)[1]]]));
 
 on("input", async (event) => {
-  const form = event.target.closest("[data-draft]");
+  const form = (event.target.form ?? event.target).closest("[data-draft]"); // a letter stands outside its form
   if (!form) return;
   const key = draftKey(form);
   const saved = await inTurn(async () => {
@@ -280,11 +281,37 @@ function restore(form) {
       if (!(name in values) || field[property] === values[name] || wasTypedIn) continue;
       field[property] = values[name];
       field.closest("details")?.setAttribute("open", ""); // nothing is sent that is out of sight
+      if (field.closest("#letter-editor")) showChangesSoon();
     }
   });
 }
 
 addEventListener("storage", (event) => all("[data-draft]").filter((form) => draftKey(form) === event.key).forEach(restore));
+
+// --- a letter: the server compares its texts with those in the editor
+
+let comparing = 0, comparison = null;
+
+async function showChanges() {
+  const editor = $("#letter-editor"), texts = $(".letter-texts");
+  if (!editor) return;
+  comparison?.abort(); // an older answer must not replace a newer one
+  const own = comparison = new AbortController();
+  const body = new URLSearchParams(all("[name]", editor).map((field) => [field.name, field.value]));
+  const headers = { "hx-request": "true", ...session.headers() }, signal = AbortSignal.any([own.signal, AbortSignal.timeout(ANSWER_MS_MAX)]);
+  const text = await fetch(editor.dataset.changes, { method: "POST", body, headers, signal, redirect: "manual" })
+    .then((response) => response.ok ? response.text() : null).catch(() => null);
+  if (own.signal.aborted || !texts.isConnected) return;
+  show("#letter-stale", text === null);
+  if (text !== null) texts.replaceChildren(...new DOMParser().parseFromString(text, "text/html").body.childNodes);
+}
+
+function showChangesSoon() {
+  clearTimeout(comparing);
+  comparing = setTimeout(showChanges, TYPING_MS);
+}
+
+on("input", (event) => { if (event.target.closest("#letter-editor")) showChangesSoon(); });
 
 // --- how long a request was open; its claim is renewed meanwhile
 

@@ -2,19 +2,31 @@
 
 from __future__ import annotations
 
+import json
+from functools import cache
 from typing import Any, Final
 
 import pytest
 
+from sluicegate.policies.snapshot.load import parse_documents
 from sluicegate.schemas.events import Event
 from sluicegate.streams.contract.topics import APPROVAL_EVENTS, DECISIONS, FACTS
-from tests.support.web.web_world import FakeReviewer, WebUi
+from sluicegate.web.site.permissions import ActivePolicy
+from tests.support.web.web_world import POLICY, FakeReviewer, WebUi
 from tests.support.worlds.lookup_world import GOOD, REFUND, LookupWorld
 from tests.support.worlds.world import CODEC
 
 OLD_ORDER: Final = GOOD | {"age_days": 47, "tier": "<b>gold\u202e", "details": {"items": ["<i>lamp"], "total": 20}}
 LETTER: Final = "Grüße <b>!\nWe guarantee that Globex has charged 4111 1111 1111 1111."
 SCANNED_MAIL: Final[dict[str, Any]] = {"scanners": ["rivals"], "lookup": {}}
+
+
+@cache
+def with_letters(topic: str) -> ActivePolicy:
+    """Return the web UI's usual policy, in which jobs of this topic are letters."""
+    documents = json.loads(json.dumps(POLICY.bundle.documents))
+    documents["actions.yaml"]["actions"].append({"topics": [topic], "outbound": ["subject", "body", "parts"]})
+    return ActivePolicy(json.dumps(dict(parse_documents(documents).documents)))
 
 
 def read_events(world: LookupWorld, *topics: str) -> list[Event]:

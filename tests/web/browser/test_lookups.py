@@ -9,7 +9,7 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.web.browsing import LogIn, find_accessibility_faults
-from tests.support.web.lookup_requests import SCANNED_MAIL, submit_letter, submit_lie
+from tests.support.web.lookup_requests import SCANNED_MAIL, submit_letter, submit_lie, with_letters
 from tests.support.web.web_world import FakeReviewer, WebUi
 from tests.support.worlds.lookup_world import LookupWorld
 
@@ -24,7 +24,8 @@ def test_a_reviewer_sees_the_facts_and_the_marks(
         real = steps.request(job)
         fields = {key: getattr(real, key) for key in ("topic", "reason", "facts", "looked_up", "findings")}
         world.desk.ask(name, json.loads(steps.keys.open(real.payload)[0]), tier="low", **fields)
+    world.policy = with_letters(real.topic)
     page = log_in_offline("ken")
     assert find_accessibility_faults([(page, "/requests/r1"), (page, "/several?id=r1&id=r2")], tmp_path) == []
     expect(page.locator(".looked-up").first).to_contain_text("<b>gold")
-    expect(page.locator(".findings mark")).to_have_text(["We guarantee", "Globex", "4111 1111 1111 1111"])
+    expect(page.locator(".letter mark")).to_have_text(["We guarantee", "Globex", "4111 1111 1111 1111"])

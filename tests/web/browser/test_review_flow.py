@@ -89,7 +89,7 @@ def test_keys_approve_for_a_conversation(world: World, log_in_offline: LogIn) ->
     page.locator("[name='edit.order']").fill("A-5")
     keys(page, "Escape r o k Escape v Enter")
     expect(page.get_by_text("An edited job cannot be approved for its conversation")).to_be_visible()
-    page.locator("[name='edit.order']").fill("")
+    page.locator("[name='edit.order']").fill("A-4")
     keys(page, "Escape v Enter")
     button(page, "Send now").click()
     says(page, "Approved")
