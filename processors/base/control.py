@@ -17,13 +17,13 @@ import copy
 from collections.abc import Callable, Iterable, Sequence
 from datetime import tzinfo
 from decimal import Decimal
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any, TypeVar, TypeVarTuple
 
 from sluicegate.policies.documents.login import EVERYBODY
 from sluicegate.policies.parsing.hours import Hours, find_time_zone
 from sluicegate.policies.people.accounts import Account
-from sluicegate.policies.people.terms import DeskTerms
+from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_published
 from sluicegate.policies.snapshot.tasks import PolicyTask
 from sluicegate.policies.trust.sampling import is_drawn
@@ -43,6 +43,7 @@ from sluicegate.streams.keys.identity import (
     MEMBER_SEPARATOR,
     Ed25519Verifier,
     HmacKey,
+    Principal,
     Signer,
     Verifier,
     compute_keyed_hash,
@@ -98,9 +99,16 @@ def _load_terms(digest: str, documents: str, parts: Parts) -> SnapshotTerms | No
             break_glass_role=None if break_glass is None else break_glass.role,
             break_glass_sec_max=0 if break_glass is None else int(break_glass.max_sec),
             persons=persons,
+            leads=frozenset(key_id for key_id, person in persons.items() if person.roles & {LEAD, AUDITOR} == {LEAD}),
+            find_owner=partial(_find_owner, policy),
         )
     except Exception:  # noqa: BLE001  # whatever is wrong, the snapshot cannot be used
         return None
+
+
+def _find_owner(policy: CompiledPolicy, agent_id: str) -> str | None:
+    agent = policy.get_agent(agent_id)
+    return None if agent is None else agent.owner
 
 
 class Control:
@@ -221,8 +229,14 @@ class Control:
 
     def get_agent_owner(self, agent_id: str) -> str | None:
         """Return the person who owns an agent; None if the policy does not list the agent."""
-        agent = self.policy.get_agent(agent_id)
-        return None if agent is None else agent.owner
+        return _find_owner(self.policy, agent_id)
+
+    def may_report_incidents(self, signer: Principal | None) -> bool:
+        """Return whether a verified signer is an operator, a monitor, or a lead of the active policy."""
+        if signer is None or signer.kind != "person":
+            return signer is not None and signer.kind in ("operator", "monitor")
+        terms = None if self.state.active is None else load_snapshot_terms(self.state.active)
+        return terms is not None and signer.key_id in terms.leads
 
     def get_agent_version(self, agent_id: str) -> str:
         """Return the version of an agent; empty if the policy does not list the agent."""

@@ -628,11 +628,11 @@ def _handle_abandoned_attempt(ctx: GateContext, intent: Intent, job: JobEntry, e
 
 
 def on_incident(ctx: GateContext, event: Incident) -> None:
-    """Record an incident that an operator or monitor reports, end the agent's permits, and lower its level."""
+    """Record an incident that an operator, monitor or lead reports, end the agent's permits, and lower its level."""
     checked = ctx.verify_input()
     code, message = checked.code, checked.message
-    if code is None and (checked.principal is None or checked.principal.kind not in ("operator", "monitor")):
-        code, message = "wrong_signer", "only a monitor or an operator can report an incident"
+    if code is None and not ctx.control.may_report_incidents(checked.principal):
+        code, message = "wrong_signer", "only a monitor, an operator or a lead can report an incident"
     elif code is None and ctx.key != event.agent_id:
         code, message = "misrouted", f"written under key `{ctx.key}`; the key of an incident is its agent's id"
     elif code is None and ctx.get(f"incident/{event.incident_id}", JobEntry) is not None:

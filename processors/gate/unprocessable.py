@@ -69,7 +69,7 @@ def on_unprocessable(ctx: GateContext, event: ev.Event | None, code: str, messag
     if ctx.record.topic == INTENTS:
         is_genuine = checked.code is None and is_from_agent
     elif ctx.record.topic == INCIDENTS:
-        is_genuine = checked.code is None and signer is not None and signer.kind in ("operator", "monitor")
+        is_genuine = checked.code is None and ctx.control.may_report_incidents(signer)
     else:
         is_genuine = ctx.check_service_signature() is None
     if isinstance(event, ev.Relayed):

@@ -26,9 +26,18 @@ from starlette.routing import Route as StarletteRoute
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.web import login
 from sluicegate.web.access.middleware import App, SecurityMiddleware, parse_host_name
-from sluicegate.web.jobs import job_page, list_page
+from sluicegate.web.jobs import export, job_page, list_page, run_page
 from sluicegate.web.live import ChangeFeed
-from sluicegate.web.pages import agent_pages, board_page, control_pages, parts_page, people_pages, permit_pages
+from sluicegate.web.pages import (
+    agent_levels,
+    agent_pages,
+    audit_page,
+    board_page,
+    control_pages,
+    parts_page,
+    people_pages,
+    permit_pages,
+)
 from sluicegate.web.pages.json_api import API_ROUTES
 from sluicegate.web.phone import settings
 from sluicegate.web.policy import change_pages, editing, playground, rules_page, suggestions
@@ -102,13 +111,27 @@ HTML_ROUTES: Final = (
         required_right="decide",
     ),
     Route(method="GET", path="/jobs", handler=list_page.show_jobs),
+    Route(method="GET", path="/jobs.csv", handler=export.export_jobs, required_right="oversee"),
     Route(method="GET", path="/jobs/{job_id:path}", handler=job_page.show_job),
+    Route(method="GET", path="/runs/{run_id:path}", handler=run_page.show_run),
     Route(method="GET", path="/board", handler=board_page.show_board, required_right="oversee"),
     Route(method="GET", path="/board/jobs", handler=board_page.show_point_requests, required_right="oversee"),
+    Route(method="GET", path="/audit", handler=audit_page.show_audit, required_right="audit"),
+    Route(method="GET", path="/audit/report", handler=audit_page.show_report, required_right="audit"),
+    Route(method="GET", path="/audit/report.css", handler=audit_page.serve_stylesheet, required_right=None),
     Route(method="GET", path="/agents", handler=agent_pages.show_agents),
     Route(method="GET", path="/agents/{agent_id:path}", handler=agent_pages.show_agent),
     Route(
         method="POST", path="/agents/{agent_id:path}", handler=agent_pages.handle_command_form, required_right="operate"
+    ),
+    Route(
+        method="POST", path="/levels/{agent_id:path}", handler=agent_levels.handle_level_form, required_right="decide"
+    ),
+    Route(
+        method="POST",
+        path="/incidents/{agent_id:path}",
+        handler=agent_levels.handle_incident_form,
+        required_right="decide",
     ),
     Route(method="GET", path="/policy", handler=rules_page.show_rules),
     Route(method="GET", path="/policy/draft", handler=change_pages.draft, required_right="operate"),

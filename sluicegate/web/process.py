@@ -16,26 +16,36 @@ import socket
 import threading
 from contextlib import ExitStack, suppress
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Unpack
 
 from sluicegate.clients.auditor import Auditor
 from sluicegate.clients.desk.view import DeskView
-from sluicegate.clients.operator import Operator, listen_for_acks
+from sluicegate.clients.monitor import Monitor
+from sluicegate.clients.operator import CommandFields, Operator, listen_for_acks
 from sluicegate.clients.reviewer import Reviewer
 from sluicegate.policies.documents.login import WebHostEntry
 from sluicegate.policies.suggestions.evaluate import SuggestionReport
 from sluicegate.processors.base.control import Control
 from sluicegate.processors.notify.settings_file import get_notify_path, is_notify_configured, load_notify
+from sluicegate.processors.reports.audit import AuditReport
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
+from sluicegate.schemas.records import CommandKind
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.control.reader import ControlReader
 from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.control.web_commands import find_pausing_members
-from sluicegate.streams.keys.folder import load_names_key, load_service_signer, read_private, write_private
+from sluicegate.streams.keys.folder import (
+    load_names_key,
+    load_operator_signer,
+    load_person_signer,
+    load_service_signer,
+    read_private,
+    write_private,
+)
 from sluicegate.streams.keys.logins import WEB
 from sluicegate.streams.keys.randomness import generate_key
 from sluicegate.streams.keys.titles import create_title_reader
@@ -131,6 +141,10 @@ def _serve(
         tenant=settings.tenant,
         web_url=resolve_web_url(settings),
     )
+    if settings.enrolment is None:
+        app_state.audit_reports = ReportRunner(
+            partial(run_report_process, settings, AuditReport), lambda period: period
+        )
     with ExitStack() as stack:
         slack = load_notify(get_notify_path(settings)).slack if is_notify_configured(settings) else None
         if slack is not None and slack.is_interactive:
@@ -213,8 +227,25 @@ class KafkaControlClient:
         if enrolment is not None and enrolment.member_id not in find_pausing_members(self._control.latest):
             raise BadInput(f"this page lacks `may_pause` in `reviewers.yaml`; use `sluicegate control {action}`")
         operator = Operator(self._settings, person, person=person if enrolment else "", user=WEB)
+        return self._send(operator, action, scope, reason)
+
+    def set_level(self, signer: str, agent_id: str, level: int, domain: str, reason: str) -> CommandResult:
+        kind, _slash, name = signer.partition("/")
+        operator = Operator(self._settings, name, person=name if kind == "person" else "", user=WEB)
+        return self._send(operator, "set_level", f"agent:{agent_id}", reason, level=level, domain=domain or None)
+
+    def report_incident(self, signer: str, agent_id: str, kind: str, note: str, job_id: str) -> None:
+        key_kind, _slash, name = signer.partition("/")
+        key = (load_person_signer if key_kind == "person" else load_operator_signer)(self._settings, name)
+        # The login `web` cannot write incidents. This uses the run folder's login, as `agents incident` does.
+        with Monitor(self._settings, signer=key) as monitor:
+            monitor.report(agent_id, kind, note, job_id or None)
+
+    def _send(
+        self, operator: Operator, kind: CommandKind, scope: str, reason: str, **fields: Unpack[CommandFields]
+    ) -> CommandResult:
         with operator, listen_for_acks(self._settings, WEB) as acks:
-            result = acks.wait(operator.command(action, scope, reason), ACK_TIMEOUT_SEC)
+            result = acks.wait(operator.command(kind, scope, reason, **fields), ACK_TIMEOUT_SEC)
         with suppress(StaleControl):  # the command has been sent in any case
             self._control.refresh()  # so that the next page shows it
         return CommandResult(

@@ -82,6 +82,7 @@ from sluicegate.streams.control.terms import (
     Person,
     SnapshotTerms,
     find_break_glass_fault,
+    find_lead_level_fault,
     find_sign_off_fault,
     find_unmet_sign_offs,
     list_required_sign_offs,
@@ -358,6 +359,8 @@ class ControlFold:
             return "bad_scope"
         if not can_issue_command(record, event):
             return "wrong_signer"
+        if event.kind == "set_level" and is_by_person:
+            return find_lead_level_fault(event, terms)
         needs_person = event.kind in PERSON_COMMANDS
         if not via_web and is_by_person != needs_person:
             return "wrong_signer"
@@ -572,7 +575,7 @@ def _update_loss(state: ControlState, loss: Loss, **changes: Any) -> Loss:
 
 
 def _apply_scoped_command(state: ControlState, record: Record, event: Command) -> ControlState:
-    """Apply a pause, resume, stop, revoke or set-level command. These need only an operator's signature."""
+    """Apply a pause, resume, stop, revoke or set-level command, whose signer has been checked."""
     changes: dict[str, Any] = {}
     scope_fields = (event.command_id, event.scope, record.offset, record.timestamp_ms, event.by, event.reason)
     if event.kind in ("pause", "stop"):

@@ -1,4 +1,4 @@
-"""A policy's rules about control: who must sign off an activation, and who may use emergency access. Pure.
+"""A policy's rules about control: who signs off an activation, uses emergency access and sets levels. Pure.
 
 The active policy's sign-off rule applies as well as the new policy's, so an operator cannot avoid the rule by
 activating a policy without it:
@@ -12,7 +12,7 @@ The control state needs nothing else from a policy. `processors/base/control.py`
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -56,6 +56,10 @@ class SnapshotTerms(msgspec.Struct, frozen=True):
     break_glass_role: str | None = None
     break_glass_sec_max: int = 0
     persons: Mapping[str, Person] = {}
+    leads: frozenset[str] = frozenset()
+    """The key ids of the people who may set an agent's level and report an incident."""
+    find_owner: Callable[[str], str | None] | None = None
+    """Returns the id of an agent's owner; None if the policy does not list the agent."""
 
 
 def list_required_sign_offs(active: SnapshotTerms | None, new: SnapshotTerms) -> tuple[SignOff, ...]:
@@ -114,6 +118,21 @@ def find_sign_off_fault(
     if event.by in signed or any(key == signer.verifier.public for signer in signed.values()):
         return "signed_before"
     return None if any(need.is_eligible(person) for need in needs) else "role_missing"
+
+
+def find_lead_level_fault(event: Command, terms: SnapshotTerms | None) -> str | None:
+    """Return the refusal code of a `set_level` that a person has signed, or None if the person may give it.
+
+    A level allows jobs, and nobody approves their own agent's jobs. So its owner can only give an agent level 0.
+    """
+    if terms is None or event.by not in terms.leads:
+        return "role_missing"
+    owner = terms.find_owner(event.scope.removeprefix("agent:")) if terms.find_owner else None
+    if owner is None:
+        return "unknown_agent"
+    owner_entry = terms.persons.get(f"person/{owner}")
+    is_owner = owner_entry is not None and owner_entry.verifier.public == terms.persons[event.by].verifier.public
+    return "own_agent" if is_owner and event.level != 0 else None
 
 
 def find_break_glass_fault(event: Command, terms: SnapshotTerms, person: Person, appended_at_ms: int) -> str | None:

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from sluicegate.cli.audit.report_wording import REVIEW_TEXTS
+from sluicegate.admin.report_wording import REVIEW_TEXTS
 from sluicegate.clients.desk.request import VerdictAnswer
 from sluicegate.schemas.events import DutyChanged, Fact, Resolved, Threshold, VerdictAccepted
 from sluicegate.text.safe_text import escape_text

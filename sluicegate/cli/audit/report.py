@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 import msgspec
 import typer
 
+from sluicegate.admin.report_wording import REVIEW_TEXTS, describe_correction, describe_open_samples, describe_rate
 from sluicegate.admin.reporter import LINES_MAX
 from sluicegate.cli import output
-from sluicegate.cli.audit.report_wording import REVIEW_TEXTS, describe_correction, describe_open_samples, describe_rate
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.log.since import find_newest_ms, parse_period, read_tenant, read_topics
 from sluicegate.cli.output import JOB_COLUMNS, Columns, Output
@@ -81,7 +81,7 @@ def _load_operators() -> dict[str, Ed25519Verifier]:
 
 
 def _write_html(file: Path, report: AuditReport, log: Path | None) -> str:
-    from sluicegate.cli.audit.report_html import render_report
+    from sluicegate.admin.report_html import render_report
 
     text = render_report(report, source="the log" if log is None else f"the copy {log.name}", tenant=read_tenant(log))
     try:

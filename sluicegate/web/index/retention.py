@@ -1,4 +1,4 @@
-"""Delete old jobs, requests and audit counts, so that the index does not fill the disk.
+"""Delete old jobs, requests, workflow runs and audit counts, so that the index does not fill the disk.
 
 With `web_retention_days` at 90, a job is deleted 90 days after it ended. A job or request that is still open is never
 deleted. The daily sums of rules and the history of autonomy levels are kept as well.
@@ -55,8 +55,11 @@ def delete_expired(index: Index, before_ms: int) -> bool:
         requests = db.execute(_OLD_REQUESTS, limits).fetchall()
         for table in ("verdicts", "requests"):
             db.executemany(f"DELETE FROM {table} WHERE request_id = ?", requests)
+        runs = db.execute("SELECT id FROM runs WHERE ended_ms < :before LIMIT :count", limits).fetchall()
+        for table, column in (("run_events", "run"), ("runs", "id")):
+            db.executemany(f"DELETE FROM {table} WHERE {column} = ?", runs)
         for table in ("agent_troubles", "audit_hours", "audit_samples"):
             db.execute(f"DELETE FROM {table} WHERE hour < ?", (before_ms // HOUR_MS,))
         db.execute("DELETE FROM early_facts WHERE at_ms < ?", (before_ms,))  # Kafka has deleted their decisions
         db.execute(_OLD_PERMIT_EVENTS, (before_ms - PERMIT_SEC_MAX * 1000,))
-    return BATCH in (len(jobs), len(requests))
+    return BATCH in (len(jobs), len(requests), len(runs))

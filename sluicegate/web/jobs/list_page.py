@@ -42,7 +42,8 @@ class JobList(msgspec.Struct):
     all_titles_searched: bool
 
 
-def _read_params(ctx: RequestContext) -> dict[str, str]:
+def read_params(ctx: RequestContext) -> dict[str, str]:
+    """Return the parameters of the query string that are not empty."""
     return {name: text for name in ctx.request.query_params if (text := ctx.query_param(name))}
 
 
@@ -51,7 +52,7 @@ def list_jobs_json(ctx: RequestContext) -> Response:
     progress = ctx.app_state.index.progress
     complete = ctx.app_state.titles.complete
     hidden = find_hidden_jobs(ctx)
-    result = list_jobs(ctx, parse_query(_read_params(ctx)), PAGE_SIZE, hidden)
+    result = list_jobs(ctx, parse_query(read_params(ctx)), PAGE_SIZE, hidden)
     return ctx.json(JobList(result.jobs, format_cursor(result.after), progress, len(find_blind_jobs(ctx)), complete))
 
 
@@ -59,7 +60,7 @@ def show_jobs(ctx: RequestContext) -> Response:
     """Show the latest jobs, or those that match the filters. After an error the filters stay as typed."""
     if ctx.query_param("job"):
         return job_page.show_job(ctx)
-    params = _read_params(ctx)
+    params = read_params(ctx)
     progress = ctx.app_state.index.progress
     if not progress.has_jobs:
         return ctx.render("jobs_by_id.html", progress=progress)

@@ -88,6 +88,8 @@ def make_scope_matcher(ctx: RequestContext, agent_id: str) -> Callable[[str], bo
 def describe_command(ctx: RequestContext, agent_id: str, command: AcceptedCommand) -> HistoryEntry:
     """Describe a command as a history entry."""
     heading, tone = _COMMANDS[command.kind]
+    if command.kind == "set_level" and command.by.startswith("person/"):
+        heading = N_("A lead set level {level}")
     scope = "" if command.scope == f"agent:{agent_id}" else command.scope
     by = _format_signer(ctx, command.by)
     return HistoryEntry(

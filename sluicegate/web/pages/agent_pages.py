@@ -2,6 +2,7 @@
 
 An agent's page shows its autonomy levels, its estimated error rate, its recent jobs and its history
 (`agent_history.py`). Operators can also pause or resume the agent there, or revoke its jobs that have not started.
+The forms for its level and for incidents are handled in `agent_levels.py`.
 """
 
 from __future__ import annotations
@@ -216,7 +217,7 @@ def show_agent(ctx: RequestContext, **context: Any) -> Response:
         operators=_list_operator_names(ctx),
         reason=ctx.form_field("reason"),
         progress=index.progress,
-        **context,
+        **{"typed": {}, **context},
     )
 
 

@@ -20,7 +20,7 @@ from sluicegate.schemas.codec import from_builtins
 from sluicegate.schemas.errors import BadInput, SluicegateError
 from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.site import ui_text
-from sluicegate.web.site.app_state import ControlAction
+from sluicegate.web.site.app_state import CommandResult, ControlAction
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import Notice, RequestContext
 
@@ -148,6 +148,13 @@ def send_command(ctx: RequestContext, body: CommandBody) -> Notice:
     """Send a command in the user's name; return a notice with the result. Raises BadInput or Unavailable."""
     _validate_command(ctx, body)
     result = ctx.app_state.control.send_command(ctx.me.id, body.word, body.scope, body.reason)
+    return describe_failure(result) or Notice(
+        _("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE_LABELS[body.word]), scope=body.scope)
+    )
+
+
+def describe_failure(result: CommandResult) -> Notice | None:
+    """Return a notice if a gate has refused a command or has not confirmed it; else None."""
     if result.refused:
         return Notice(_("Refused: {why}.", why=result.refused), "bad")
     if result.missing:
@@ -155,6 +162,4 @@ def send_command(ctx: RequestContext, body: CommandBody) -> Notice:
             "Sent, but {count} gate processes have not confirmed it. Check that they are running.", count=result.missing
         )
         return Notice(text, "bad")
-    return Notice(
-        _("{done}: {scope}. Every gate process confirmed it.", done=_(_DONE_LABELS[body.word]), scope=body.scope)
-    )
+    return None

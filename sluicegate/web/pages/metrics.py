@@ -18,6 +18,7 @@ import msgspec
 
 from sluicegate.clients.desk.request import Request
 from sluicegate.policies.trust.statistics import compute_upper_bound
+from sluicegate.processors.oversight.service_levels import BLOCKING_KINDS
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.site.language import N_
 from sluicegate.web.site.permissions import ActivePolicy
@@ -59,6 +60,8 @@ class QueueLoad(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int
     held: int
     oldest_sec: float | None
+    late: int
+    """How many requests keep a job waiting for longer than the target for the 95th percentile."""
     people: int
 
 
@@ -115,6 +118,8 @@ def compute_queue_loads(requests: Sequence[Request], policy: ActivePolicy, now_m
     queues: defaultdict[str, list[Request]] = defaultdict(list, {name: [] for name in policy.desk.queues})
     for request in requests:
         queues[request.queue].append(request)
+    target_ms = policy.desk.target_p95_wait_ms
+    late_before_ms = 0 if target_ms is None else now_ms - target_ms
     result = []
     for name, queued in queues.items():
         oldest_ms = min((request.created_at_ms for request in queued), default=None)
@@ -124,6 +129,7 @@ def compute_queue_loads(requests: Sequence[Request], policy: ActivePolicy, now_m
                 waiting=len(queued),
                 held=sum(bool(request.claims) for request in queued),
                 oldest_sec=None if oldest_ms is None else (now_ms - oldest_ms) / 1000,
+                late=sum(one.kind in BLOCKING_KINDS and one.created_at_ms < late_before_ms for one in queued),
                 people=len(policy.desk.list_members(name)),
             )
         )

@@ -67,8 +67,8 @@ class KafkaPolicyPublisher:
         self,
         settings: Settings,
         control: ControlSource,
-        impacts: ReportRunner[ImpactReport],
-        suggestions: ReportRunner[SuggestionReport],
+        impacts: ReportRunner[Bundle, ImpactReport],
+        suggestions: ReportRunner[Bundle, SuggestionReport],
     ) -> None:
         self._suggestions = suggestions
         self._settings, self._control, self._impacts = settings, control, impacts

@@ -1,11 +1,11 @@
-"""The child process in which the web UI computes a report of `policy impact` or `policy suggest`.
+"""The child process in which the web UI computes a report of `policy impact`, `policy suggest` or `audit report`.
 
 `reports.py` starts it like this, with the policy's documents as JSON on standard input:
 
     python -m sluicegate.web.services.replay PARENT_PID ImpactReport
 
-The process prints the report as JSON. Unlike the commands, it limits how much of the log it reads (`RECORDS_MAX`,
-`BYTES_MAX`). It exits when the web UI does.
+For an `AuditReport`, the input is an `AuditPeriod` instead. The process prints the report as JSON. Unlike the commands,
+it limits how much of the log it replays (`RECORDS_MAX`, `BYTES_MAX`). It exits when the web UI does.
 """
 
 from __future__ import annotations
@@ -25,17 +25,21 @@ from sluicegate.admin.verify_log import open_keyring
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_documents
 from sluicegate.policies.suggestions.evaluate import SuggestionReport
-from sluicegate.processors.reports import opinions
+from sluicegate.processors.reports import opinions, samples
+from sluicegate.processors.reports.audit import AuditReport, build_audit_report
 from sluicegate.processors.reports.replay import REQUIRED_TOPICS, compute_log_impact
-from sluicegate.schemas.codec import Codec
+from sluicegate.schemas.codec import Codec, from_json
 from sluicegate.schemas.errors import SluicegateError, Unavailable
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.contract.engine import Record
 from sluicegate.streams.contract.registry import get_registry
 from sluicegate.streams.contract.topics import AUTONOMY, DAY_MS
-from sluicegate.streams.log.reading import fetch_offset_ranges, list_log_topics, read_with_archive
+from sluicegate.streams.keys.folder import load_trusted_operators
+from sluicegate.streams.log.reading import fetch_offset_ranges, list_log_topics, read_into, read_with_archive
+from sluicegate.streams.log.scratch import StoredRecords
 from sluicegate.streams.settings import Settings
+from sluicegate.web.site.publishing import AuditPeriod
 
 RECORDS_MAX: Final = 200_000
 BYTES_MAX: Final = 256 * 1024 * 1024
@@ -64,6 +68,25 @@ def build_suggestions(settings: Settings, bundle: Bundle, keys: Keyring) -> Sugg
     records, since_ms, is_cut = _read_newest(settings, opinions.REQUIRED_TOPICS, RECORDS_MAX)
     report = opinions.suggest_from_log(records, Codec(get_registry(settings.registry_url)), bundle, since_ms, keys)
     return msgspec.structs.replace(report, is_cut=is_cut)
+
+
+def build_audit(settings: Settings, period: AuditPeriod) -> AuditReport:
+    """Return the audit report of a period, with the records kept in a temporary file. Raises as `read_log`."""
+    operators = load_trusted_operators(settings)
+    if not operators:  # the report would miss all emergency access
+        raise Unavailable("this host lists no trusted operator; make the report on the command line")
+    log = read_into(StoredRecords, settings, None, samples.REQUIRED_TOPICS, max(0, period.from_ms - SPAN_MS))
+    codec, span = Codec(get_registry(settings.registry_url)), (period.from_ms, period.to_ms)
+    return build_audit_report(log.records, codec, settings.tenant, operators, span, period.agent_id)
+
+
+def _build_from_input(settings: Settings, kind: str, content: bytes) -> Any:
+    if kind == AuditReport.__name__:
+        return build_audit(settings, from_json(content, AuditPeriod))
+    bundle, keys = parse_documents(json.loads(content)), open_keyring(settings, LOG_REPORTER)
+    if kind == SuggestionReport.__name__:
+        return build_suggestions(settings, bundle, keys)
+    return build_report(settings, compile_bundle(bundle), keys)
 
 
 def _read_newest(settings: Settings, topics: Collection[str], records_max: int) -> tuple[list[Record], int, bool]:
@@ -108,12 +131,8 @@ def main() -> int:
     os.nice(5)
     threading.Thread(target=_exit_with_parent, args=(int(sys.argv[1]),), daemon=True).start()
     try:
-        bundle, settings = parse_documents(json.load(sys.stdin.buffer)), Settings()
-        keys = open_keyring(settings, LOG_REPORTER)
-        if sys.argv[2:] == [SuggestionReport.__name__]:
-            sys.stdout.buffer.write(msgspec.json.encode(build_suggestions(settings, bundle, keys)))
-        else:
-            sys.stdout.buffer.write(msgspec.json.encode(build_report(settings, compile_bundle(bundle), keys)))
+        report = _build_from_input(Settings(), sys.argv[2], sys.stdin.buffer.read())
+        sys.stdout.buffer.write(msgspec.json.encode(report))
     except SluicegateError as error:
         sys.stdout.write(str(error))
         return 1

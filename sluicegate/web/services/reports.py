@@ -15,8 +15,9 @@ import os
 import subprocess
 import sys
 import threading
-from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Generic
+from collections.abc import Callable, Hashable
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 import msgspec
 
@@ -27,60 +28,66 @@ from sluicegate.streams.contract.wall_clock import now_ms
 from sluicegate.streams.process.threads import start_thread
 from sluicegate.streams.settings import settings_to_env
 from sluicegate.web.site.language import N_
-from sluicegate.web.site.publishing import R, ReportStatus
+from sluicegate.web.site.publishing import AuditPeriod, R, ReportStatus
 
 if TYPE_CHECKING:
     from sluicegate.policies.snapshot.load import Bundle
     from sluicegate.streams.settings import Settings
 
 log = logging.getLogger(__name__)
+Q = TypeVar("Q")
 REPORTS_MAX: Final = 8
 REPORT_TTL_MS: Final = 3_600_000
 REPORT_TIMEOUT_SEC: Final = 180
 REPORT_FAILED: Final = N_("the report could not be made; the log of the web UI says why")
 
 
-class ReportRunner(Generic[R]):
-    """Runs reports and caches the newest by policy digest. ``build_report`` may raise SluicegateError."""
+class ReportRunner(Generic[Q, R]):
+    """Runs reports and caches the newest by the key of their subject, which is by default a policy's digest.
 
-    def __init__(self, build_report: Callable[[Bundle], R]) -> None:
-        self._build_report, self._lock = build_report, threading.Lock()
-        self._statuses: dict[str, ReportStatus[R]] = {}
+    ``build_report`` may raise SluicegateError.
+    """
 
-    def get_or_start(self, bundle: Bundle, *, refresh: bool = False) -> ReportStatus[R]:
+    def __init__(
+        self, build_report: Callable[[Q], R], get_key: Callable[[Q], Hashable] = attrgetter("snapshot_digest")
+    ) -> None:
+        self._build_report, self._get_key, self._lock = build_report, get_key, threading.Lock()
+        self._statuses: dict[Hashable, ReportStatus[R]] = {}
+
+    def get_or_start(self, subject: Q, *, refresh: bool = False) -> ReportStatus[R]:
         """Return the report's status, starting it if needed. There is no queue: after `waiting`, call again."""
-        digest = bundle.snapshot_digest
+        key = self._get_key(subject)
         with self._lock:
-            cached = self._statuses.get(digest)
+            cached = self._statuses.get(key)
             if cached is not None:
                 if cached.state == "running":
                     return cached
                 if not refresh and now_ms() - cached.as_of_ms <= REPORT_TTL_MS:
                     return cached
-            self._statuses.pop(digest, None)
+            self._statuses.pop(key, None)
             if any(status.state == "running" for status in self._statuses.values()):
                 return ReportStatus("waiting")
             started: ReportStatus[R] = ReportStatus("running", now_ms())
-            start_thread("impact", self._run, bundle, started.as_of_ms)
-            return put_in_cache(self._statuses, digest, started, REPORTS_MAX)
+            start_thread("impact", self._run, subject, started.as_of_ms)
+            return put_in_cache(self._statuses, key, started, REPORTS_MAX)
 
-    def _run(self, bundle: Bundle, as_of_ms: int) -> None:
+    def _run(self, subject: Q, as_of_ms: int) -> None:
         status: ReportStatus[R] = ReportStatus("failed", as_of_ms, error=REPORT_FAILED)
         try:
-            status = ReportStatus("done", as_of_ms, self._build_report(bundle))
+            status = ReportStatus("done", as_of_ms, self._build_report(subject))
         except SluicegateError as error:
             status = ReportStatus("failed", as_of_ms, error=str(error))
         finally:
             with self._lock:
-                self._statuses[bundle.snapshot_digest] = status
+                self._statuses[self._get_key(subject)] = status
 
 
-def run_report_process(settings: Settings, kind: type[R], bundle: Bundle) -> R:
+def run_report_process(settings: Settings, kind: type[R], subject: Bundle | AuditPeriod) -> R:
     """Run `sluicegate.web.services.replay`. Raises Unavailable, at the latest after `REPORT_TIMEOUT_SEC`."""
     try:
         process = subprocess.run(
             [sys.executable, "-P", "-m", "sluicegate.web.services.replay", str(os.getpid()), kind.__name__],
-            input=msgspec.json.encode(dict(bundle.documents)),
+            input=msgspec.json.encode(subject if isinstance(subject, AuditPeriod) else dict(subject.documents)),
             env={**os.environ, **settings_to_env(settings)},
             capture_output=True,
             timeout=REPORT_TIMEOUT_SEC,

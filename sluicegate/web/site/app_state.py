@@ -22,6 +22,7 @@ from sluicegate.web.site.commands import CommandHistory
 if TYPE_CHECKING:
     from sluicegate.clients.auditor import Auditor
     from sluicegate.clients.reviewer import Reviewer
+    from sluicegate.processors.reports.audit import AuditReport
     from sluicegate.streams.control.state import ControlState
     from sluicegate.web.access.accounts import OidcSessions
     from sluicegate.web.access.devices import Devices
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
     from sluicegate.web.index.titles import TitleIndex
     from sluicegate.web.site.outbox import Outbox
     from sluicegate.web.site.permissions import ActivePolicy
-    from sluicegate.web.site.publishing import PolicyPublisher
+    from sluicegate.web.site.publishing import AuditPeriod, PolicyPublisher, ReportStatus
 
 
 class DeskReader(Protocol):
@@ -97,13 +98,21 @@ class CommandResult(msgspec.Struct, kw_only=True):
 
 
 class ControlClient(Protocol):
-    """Reads the control state and signs commands for a person."""
+    """Reads the control state and signs commands for a person. A ``signer`` is `operator/ID` or `person/ID`."""
 
     def get_state(self) -> ControlStatus: ...
     def get_latest(self) -> ControlState: ...
     def send_command(self, person: str, action: ControlAction, scope: str, reason: str) -> CommandResult: ...
+    def set_level(self, signer: str, agent_id: str, level: int, domain: str, reason: str) -> CommandResult: ...
+    def report_incident(self, signer: str, agent_id: str, kind: str, note: str, job_id: str) -> None: ...
     def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool: ...
     def validate_scope(self, scope: str) -> str | None: ...
+
+
+class AuditReports(Protocol):
+    """Makes audit reports in the background: a `sluicegate.web.services.reports.ReportRunner`."""
+
+    def get_or_start(self, subject: AuditPeriod, *, refresh: bool = False) -> ReportStatus[AuditReport]: ...
 
 
 class AppState(msgspec.Struct, kw_only=True):
@@ -117,6 +126,8 @@ class AppState(msgspec.Struct, kw_only=True):
     control: ControlClient
     commands: CommandHistory = msgspec.field(default_factory=CommandHistory)
     auditor: Auditor
+    audit_reports: AuditReports | None = None
+    """None in an enrolled web UI, which cannot read the whole log."""
     index: Index
     titles: TitleIndex
     sessions: Sessions

@@ -87,6 +87,11 @@ def build_conversation_url(conversation: str, agent: str, event: NamesUser) -> s
     return "/jobs?" + urlencode({name: text for name, text in params.items() if text})
 
 
+def build_run_url(run_id: str, at_ms: int) -> str:
+    """Return the URL of the workflow run that had this id at a time."""
+    return f"/runs/{quote(run_id, safe='')}?at={at_ms}"
+
+
 def build_job_url(job: JobRow, **params: str) -> str:
     """Return the job's URL. The time distinguishes it from the agent's other jobs with the same id."""
     query = urlencode({"agent": job.agent, "at": job.at_ms, **params})

@@ -72,7 +72,12 @@ def _find_blind_reviews(state: AppState, me: str) -> dict[tuple[str, str], Reque
 
 
 def list_jobs(
-    ctx: RequestContext, query: JobQuery, count: int = 10, hidden: set[tuple[str, str]] | None = None
+    ctx: RequestContext,
+    query: JobQuery,
+    count: int = 10,
+    hidden: set[tuple[str, str]] | None = None,
+    *,
+    with_titles: bool = True,
 ) -> SearchResult:
     """Return the first matching jobs, without the ``hidden`` ones (default: `find_hidden_jobs`). Raises Unavailable."""
     hidden = find_hidden_jobs(ctx) if hidden is None else hidden
@@ -85,7 +90,8 @@ def list_jobs(
         searched_rows = find_reviewed_rows(state.index, me, state.desk.select_readable(me))
     match_titles = partial(state.titles.match_term, rows=searched_rows)
     result = search_jobs(state.index, query, count, now_ms=ctx.now_ms, hidden=hidden, match_titles=match_titles)
-    attach_readable_titles(state, me, result.jobs)
+    if with_titles:
+        attach_readable_titles(state, me, result.jobs)
     return result
 
 

@@ -3,7 +3,7 @@
     a key                            read, decide
     a key and the role `lead`        read, decide, lead, oversee
     a key and the role `operator`    read, decide, operate
-    the role `auditor`               read, oversee (and nothing else, even with a key or other roles)
+    the role `auditor`               read, oversee, audit (and nothing else, even with a key or other roles)
 
 Each route in `app.py` names the right that it needs.
 """
@@ -24,7 +24,7 @@ from sluicegate.schemas.ids import BY_MODEL
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.web.site.language import N_, _
 
-Right = Literal["read", "decide", "lead", "oversee", "operate"]
+Right = Literal["read", "decide", "lead", "oversee", "operate", "audit"]
 """`lead` cancels the claims of others and gives them breaks; `oversee` sees everybody's statistics."""
 OPERATOR: Final = "operator"
 MISSING_RIGHT_MESSAGES: Final[Mapping[Right, str]] = {
@@ -32,6 +32,7 @@ MISSING_RIGHT_MESSAGES: Final[Mapping[Right, str]] = {
     "decide": N_("you can read but not decide; to decide you need a key in `reviewers.yaml`"),
     "lead": N_("you need the role `lead` in `reviewers.yaml`"),
     "oversee": N_("you need the role `lead` or `auditor` in `reviewers.yaml`"),
+    "audit": N_("you need the role `auditor` in `reviewers.yaml`"),
     "operate": N_("you need the role `operator` in `reviewers.yaml`"),
 }
 """The message for somebody without that right."""
@@ -97,7 +98,7 @@ class ActivePolicy:
         if entry.public_key is not None or is_auditor:
             rights.add("read")
         if is_auditor:
-            rights.add("oversee")
+            rights.update(("oversee", "audit"))
         if entry.public_key is not None and not is_auditor:
             rights.add("decide")
             for role in entry.roles:

@@ -107,6 +107,14 @@ class ImpactReport(msgspec.Struct, frozen=True):
     cut: bool = False
 
 
+class AuditPeriod(msgspec.Struct, frozen=True):
+    """What an audit report covers. ``to_ms`` is exclusive, and ``agent_id`` is None for all agents."""
+
+    from_ms: int
+    to_ms: int
+    agent_id: str | None
+
+
 class ReportStatus(msgspec.Struct, Generic[R], frozen=True):
     """The status of a report on the log as of ``as_of_ms``. `waiting` means that another report is running."""
 

@@ -39,6 +39,9 @@ NOT_ABOUT_THE_LOG: Final = {
     "/requests/{request_id}/images/{digest}": "a part of the request that `/requests/{request_id}` finds",
     "/policy/proposal.zip": "the files that `/policy/proposal` shows",
     "/api/openapi.json": "static",
+    "/audit": "a form",
+    "/audit/report": "the report of `audit report`, which has its own check",
+    "/audit/report.css": "static",
 }
 PAGE_JOBS: Final = 50
 
@@ -108,6 +111,16 @@ def _check_job_page(browser: Browser) -> None:
         browser.shows(path, job.job_id, VERDICT_REASON, label=f"/jobs/ID, {age}")
 
 
+def _check_export(browser: Browser) -> None:
+    refund = browser.get_recent_job("refund")
+    browser.shows(f"/jobs.csv?day={to_day(refund.at_ms)}&agent={refund.agent_id}", refund.job_id, label="/jobs.csv")
+
+
+def _check_run_page(browser: Browser) -> None:
+    run_id, agent_id = browser.known.list_others("run")[-1]
+    browser.shows(f"/runs/{run_id}", agent_id, "Completed", label="/runs/ID")
+
+
 def _check_timeline(browser: Browser) -> None:
     events = browser.get(
         f"/api/jobs/{browser.known.find_job('failed').job_id}/timeline", "/api/jobs/ID/timeline"
@@ -172,6 +185,8 @@ PAGES: Final[dict[str, Callable[[Browser], None]]] = {
     "/permits/{permit_id}": partial(_check_permits, "/permits/{permit_id}"),
     "/jobs": _check_jobs_page,
     "/jobs/{job_id:path}": _check_job_page,
+    "/jobs.csv": _check_export,
+    "/runs/{run_id:path}": _check_run_page,
     "/board": _check_board,
     "/board/jobs": _check_board_jobs,
     "/agents": _shows("/agents", policy.AGENTS[0], policy.APPRENTICE),

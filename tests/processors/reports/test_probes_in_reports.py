@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from prometheus_client import CollectorRegistry
 
-from sluicegate.cli.audit.report_html import render_report
-from sluicegate.cli.audit.report_wording import describe_correction
+from sluicegate.admin.report_html import render_report
+from sluicegate.admin.report_wording import describe_correction
 from sluicegate.cli.log.tail import EventFilter
 from sluicegate.processors.reports.audit import build_audit_report
 from sluicegate.processors.reports.confidence import build_confidence_report

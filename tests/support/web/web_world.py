@@ -348,6 +348,13 @@ class FakeControlClient:
         self.sent_commands.append((person, action, scope, reason))
         return CommandResult(command_id="c1", acknowledged=1)
 
+    def set_level(self, signer: str, agent_id: str, level: int, domain: str, reason: str) -> CommandResult:
+        self.sent_commands.append((signer, "set_level", agent_id, str(level), domain, reason))
+        return CommandResult(command_id="c1", acknowledged=1)
+
+    def report_incident(self, signer: str, agent_id: str, kind: str, note: str, job_id: str) -> None:
+        self.sent_commands.append((signer, "incident", agent_id, kind, note, job_id))
+
     def is_in_scope(self, scope: str, agent_id: str, topic: str, tags: tuple[str, ...], job_id: str) -> bool:
         return is_covered(scope, agent_id, topic, tags, job_id)
 

@@ -1,6 +1,7 @@
 """Render the audit report as one HTML page to print and sign. The page has no scripts or links.
 
-The template is `sluicegate/cli/templates/audit_report.html`.
+The template is `sluicegate/admin/templates/audit_report.html`. The web UI shows the same report within its own page,
+because it allows no inline styles.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from collections.abc import Callable
 from importlib import resources
 from typing import TYPE_CHECKING, Any, Final
 
-from sluicegate.cli.audit import report_wording
+from sluicegate.admin import report_wording
 from sluicegate.text.formatting import (
     format_count,
     format_lower_bound,
@@ -25,6 +26,7 @@ if TYPE_CHECKING:
     from sluicegate.processors.reports.audit import AuditReport
 
 TEMPLATE: Final = "audit_report.html"
+STYLESHEET: Final = "audit_report.css"
 ENTRIES_MAX: Final = 500
 """How many entries of one list are on the page; --json has all."""
 TEXT_CHARS_MAX: Final = 2_000
@@ -34,8 +36,16 @@ SCALE: Final = 320
 """The x coordinate at which the axis of a plot begins, and the length of that axis."""
 
 
-def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str:
-    """Render the HTML. ``source`` says where the log was read from. Untrusted text is escaped and made visible."""
+def read_stylesheet() -> str:
+    """Return the report's CSS."""
+    return _read_template(STYLESHEET)
+
+
+def render_report(audit_report: AuditReport, *, source: str, tenant: str, only_body: bool = False) -> str:
+    """Render the HTML. ``source`` says where the log was read from. Untrusted text is escaped and made visible.
+
+    With ``only_body``, the result is the content of `<body>`, for a page that loads `read_stylesheet` itself.
+    """
     template = _load_template(
         TEMPLATE,
         when=format_time,
@@ -50,6 +60,7 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
     return template.render(
         report=audit_report,
         evidence=audit_report.evidence,
+        only_body=only_body,
         source=source,
         tenant=tenant,
         describe_rate=_with_no_break_percent(report_wording.describe_rate),
@@ -63,13 +74,22 @@ def render_report(audit_report: AuditReport, *, source: str, tenant: str) -> str
 
 def _load_template(name: str, **filters: Callable[..., Any]) -> Template:
     """Load a template of this package. It escapes HTML and makes invisible characters visible."""
-    from jinja2 import Environment, StrictUndefined
+    from jinja2 import Environment, FunctionLoader, StrictUndefined
 
     environment = Environment(
-        autoescape=True, undefined=StrictUndefined, finalize=_escape_value, trim_blocks=True, lstrip_blocks=True
+        loader=FunctionLoader(_read_template),
+        autoescape=True,
+        undefined=StrictUndefined,
+        finalize=_escape_value,
+        trim_blocks=True,
+        lstrip_blocks=True,
     )
     environment.filters.update(filters)
-    return environment.from_string((resources.files("sluicegate.cli") / "templates" / name).read_text(encoding="utf-8"))
+    return environment.get_template(name)
+
+
+def _read_template(name: str) -> str:
+    return (resources.files("sluicegate.admin") / "templates" / name).read_text(encoding="utf-8")
 
 
 def _with_no_break_percent(formatter: Callable[..., str]) -> Callable[..., str]:
