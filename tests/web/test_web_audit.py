@@ -104,4 +104,5 @@ def test_without_a_report_the_page_gives_the_command(web_ui: WebUi) -> None:
 
 @pytest.mark.parametrize("query", ["from=soon", "from=2026-02-02&to=2026-02-01", "to=9999-12-31", "from=1969-01-01"])
 def test_a_bad_period_is_refused(web_ui: WebUi, query: str) -> None:
+    """A report covers whole days from 1970 on, in their order."""
     assert web_ui.browser("ada").get(f"/audit?{query}").status_code == 400

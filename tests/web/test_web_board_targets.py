@@ -19,6 +19,7 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
 
 @pytest.mark.parametrize(("waited_sec", "missed"), [(500, 0), (700, 1), (1900, 2)])
 def test_each_waiting_time_above_its_target_is_marked(web_ui: WebUi, waited_sec: int, missed: int) -> None:
+    """The median and the 95th percentile each have their own target."""
     web_ui.desk.decide(web_ui.desk.ask("r1", age_sec=waited_sec), "ken")
     assert web_ui.browser("mei").get("/board").text.count("Target missed") == missed
 

@@ -24,6 +24,7 @@ def web_ui(tmp_path: Path) -> Iterator[WebUi]:
 
 @pytest.mark.parametrize(("person", "signer"), [("mei", "person/mei"), ("rosa", "operator/rosa")])
 def test_both_forms_are_signed_with_the_persons_own_key(web_ui: WebUi, person: str, signer: str) -> None:
+    """An operator signs as on the command line, and a lead signs as a person."""
     assert "Level 1 applies" in send(web_ui, person, "/levels/apprentice", **LEVEL).text
     assert "The incident is in the log" in send(web_ui, person, "/incidents/apprentice", **INCIDENT).text
     assert web_ui.control_client.sent_commands == [
@@ -34,6 +35,7 @@ def test_both_forms_are_signed_with_the_persons_own_key(web_ui: WebUi, person: s
 
 @pytest.mark.parametrize("person", ["ken", "ada"])
 def test_other_people_can_do_neither(web_ui: WebUi, person: str) -> None:
+    """A reviewer and an auditor see no form, and cannot send one."""
     assert "Report an incident" not in web_ui.browser(person).get("/agents/apprentice").text
     paths = ("/levels/apprentice", "/incidents/apprentice")
     assert {send(web_ui, person, path, **LEVEL, **INCIDENT).status_code for path in paths} == {403}
@@ -42,6 +44,7 @@ def test_other_people_can_do_neither(web_ui: WebUi, person: str) -> None:
 
 @pytest.mark.parametrize("wrong", [{"level": "77"}, {"level": ""}, {"domain": "none"}, {"why": "a good year" * 100}])
 def test_a_wrong_form_comes_back_as_it_was_typed(web_ui: WebUi, wrong: dict[str, str]) -> None:
+    """Nothing is sent for an unknown level or domain, or for a reason that is too long."""
     page = send(web_ui, "mei", "/levels/apprentice", **(LEVEL | wrong))
     assert (page.status_code, 'value="a good year' in page.text, web_ui.control_client.sent_commands) == (400, True, [])
 

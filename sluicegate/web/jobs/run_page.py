@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Sequence
+from functools import partial
 from http import HTTPStatus
 from sqlite3 import Row
 from typing import Final, NamedTuple
@@ -149,7 +150,7 @@ def show_run(ctx: RequestContext) -> Response:
         run=run,
         steps=_build_steps(run, steps_by_id, jobs, requests),
         own_requests=[row for row in requests if not steps_by_id[row["job_id"]]],
-        known_ids={row["request_id"] for row in requests if ctx.app_state.desk.find(row["request_id"])},
+        find_request=partial(ctx.app_state.desk.find, reader=ctx.me.id),
         shows_calling_job=run.calling_job_id and (run.agent, run.calling_job_id) not in possible_probes,
         run_states=RUN_STATES,
         changes=CHANGES,

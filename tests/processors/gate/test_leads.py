@@ -29,6 +29,7 @@ def report(world: World, person: str) -> None:
 
 
 def test_a_lead_sets_a_level_and_reports_an_incident_in_their_own_name() -> None:
+    """The gate obeys both, the log names the lead, and `verify` agrees."""
     world = build_world(mia=["lead"])
     send_command(world, "mia", "set_level", "agent:deployer", level=2, reason="a good year")
     world.submit("j1", "job.x")
@@ -50,6 +51,7 @@ def test_a_lead_sets_a_level_and_reports_an_incident_in_their_own_name() -> None
     ],
 )
 def test_who_may_set_which_level(person: str, agent: str, level: int, reason: str, code: str | None) -> None:
+    """Only a lead may, with a reason, and their own agent only gets level 0."""
     world = build_world(rosa=["lead"], mia=["lead", "auditor"])
     send_command(world, person, "set_level", f"agent:{agent}", level=level, reason=reason)
     state = world.state()
@@ -58,6 +60,7 @@ def test_who_may_set_which_level(person: str, agent: str, level: int, reason: st
 
 
 def test_a_reviewer_who_is_no_lead_cannot_report_an_incident() -> None:
+    """The gate refuses the incident, and the agent keeps its level."""
     world = build_world(mia=["lead"])
     set_level(world, 2)
     report(world, "ken")

@@ -56,6 +56,7 @@ def test_a_letter_is_edited_by_keyboard(world: WebUi, log_in_offline: LogIn, tmp
 
 
 def test_a_letter_is_edited_without_javascript(world: WebUi, log_in_offline: LogIn) -> None:
+    """A button shows the changes, and the browser's CR LF does not reach the letter."""
     ask(world)
     page = log_in_offline("ken", java_script_enabled=False)
     page.locator("#open-r1").click()

@@ -26,6 +26,7 @@ def press(page: Page, *keys: str) -> None:
 
 
 def test_a_leads_pages_meet_wcag(world: WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
+    """A run, and a board with missed targets, are accessible and fit a phone."""
     show(begin_refund(), world)
     world.desk.decide(world.desk.ask("slow", age_sec=900), "ken")
     world.desk.ask("late", age_sec=2_400)
@@ -69,6 +70,7 @@ def test_a_lead_sets_a_level_and_reports_an_incident_for_real(log_in: LogIn) -> 
 
 
 def test_the_report_and_a_run_come_from_kafka(play: Settings, log_in: LogIn) -> None:
+    """The child process reads the real log, and the index follows the Kafka topic of runs."""
     assert run_report_process(play, AuditReport, AuditPeriod(0, now_ms(), None)).whole.jobs
     page = log_in("mei")
     page.goto(f"{address(page)}/runs/refund-45")
