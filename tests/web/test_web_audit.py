@@ -7,6 +7,7 @@ import io
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
+from typing import NoReturn
 
 import pytest
 
@@ -93,12 +94,12 @@ def test_an_auditor_gets_the_report_of_the_command(web_ui: WebUi) -> None:
 def test_without_a_report_the_page_gives_the_command(web_ui: WebUi) -> None:
     """An enrolled web UI makes no reports, and a report can fail."""
 
-    def fail(period: AuditPeriod) -> None:
+    def fail(period: AuditPeriod) -> NoReturn:
         raise Unavailable("no Kafka")
 
     browser = web_ui.browser("ada")
     assert "audit report --since 2020-01-01..2040-01-01 --html" in browser.get(f"/audit/report?{DAYS}").text
-    web_ui.app_state.audit_reports = ReportRunner(fail, lambda period: period)  # type: ignore[assignment]  # it raises
+    web_ui.app_state.audit_reports = ReportRunner(fail, lambda period: period)
     until(lambda: "No Kafka" in browser.get(f"/audit?{DAYS}").text)
 
 
