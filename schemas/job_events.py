@@ -10,8 +10,9 @@ A job that is allowed and succeeds has these main events:
     Closed               the gate records how the job ended
 """
 
-from typing import Annotated
+from typing import Annotated, Final, Literal, get_args
 
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.records import (
     WORDING,
     AgentId,
@@ -102,6 +103,11 @@ TokenUser = Annotated[str, "from the agent API: the user of the caller's token, 
 ReviewRule = Annotated[str, "the output review rule that determined it"]
 
 
+ReportedOutcome = Literal["succeeded", "failed", "interrupted"]
+REPORTED_OUTCOMES: Final[tuple[str, ...]] = get_args(ReportedOutcome)
+"""The outcomes of a job whose attempt has reported how it ended."""
+
+
 class Intent(Event, kw_only=True):
     """What an agent wants to do: a job before the gate has decided."""
 
@@ -146,6 +152,9 @@ class Intent(Event, kw_only=True):
     conversation_id: Annotated[
         str | None, "for a subagent: its parent's conversation; `correlation_id` must begin with this and a slash"
     ] = None
+    is_request_untrusted: Annotated[
+        bool, "whether the user's request in `session` is only for reviewers, even with `request_from: [adapter]`"
+    ] = False
 
 
 class Confirmation(Event, kw_only=True):
@@ -666,6 +675,14 @@ class Result(SubmissionEvent, kw_only=True):
     def is_released(self) -> bool:
         """Whether the agent may have the output, whole or redacted."""
         return self.output_safety_decision != "QUARANTINE"
+
+    @property
+    def outcome(self) -> ReportedOutcome:
+        """How the job has ended. An interruption in a worker, such as a stop or a broken sandbox, is a failure."""
+        if self.succeeded:
+            return "succeeded"
+        is_from_agent = self.worker_id.startswith(f"{AGENT_POOL}.")
+        return "interrupted" if self.interrupted and is_from_agent else "failed"
 
 
 class Incident(Event, kw_only=True):

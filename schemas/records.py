@@ -27,12 +27,13 @@ RequestKind = Annotated[
 ]
 ResolutionOutcome = Annotated[Literal["approved", "denied", "expired", "withdrawn"], "how the request ended"]
 JobOutcome = Annotated[
-    Literal["succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown"], "how the job ended"
+    Literal["succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown", "interrupted"],
+    "how the job ended",
 ]
 JobState = Annotated[
     Literal[
         "checking", "paused", "waiting", "queued", "ready", "running", "output_held",
-        "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown",
+        "succeeded", "failed", "denied", "expired", "withdrawn", "lapsed", "unknown", "interrupted",
     ],
     "the status of the job, or how it ended",
 ]  # fmt: skip

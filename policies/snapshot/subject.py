@@ -94,11 +94,12 @@ def accept_session(policy: CompiledPolicy, intent: Intent, claimed: Session, at_
     """Return the session with only those words of the user's request that the intent's action trusts.
 
     The action's `request_from` lists the trusted sources: the agent's adapter, or front ends that sign the request.
-    A workflow's step gets its caller's words only so that rules can test them, and trusts none.
+    A workflow's step gets its caller's words only so that rules can test them, and trusts none. Nor does any action
+    trust a message that an adapter has only found in its framework, because a model may have written it.
     """
     sources = () if intent.agent_id.startswith(WORKFLOW) else policy.get_action(intent.topic).request_from
     keys = [policy.front_end_keys[name] for name in sources if name != ADAPTER]
-    texts = [claimed.request] if ADAPTER in sources else []
+    texts = [claimed.request] if ADAPTER in sources and not intent.is_request_untrusted else []
     if keys and claimed.signed_request:
         texts.append(open_signed_request(claimed.signed_request, keys, intent.agent_id, intent.correlation_id, at_ms))
     return msgspec.structs.replace(claimed, request="\n".join(texts), signed_request="")

@@ -191,7 +191,8 @@ SELECT
     g.log_timestamp AS granted_at, g.request_id AS request_id, g.constraints AS constraints,
     g.policy_snapshot AS policy_snapshot, s.worker_id AS worker_id, s.at AS started_at,
     multiIf(
-        r.found, if(r.succeeded, 'succeeded', 'failed'), h.found, 'held', e.outcome != '', toString(e.outcome),
+        r.succeeded, 'succeeded', r.is_interrupted, 'interrupted', r.found, 'failed',
+        h.found, 'held', e.outcome != '', toString(e.outcome),
         s.at IS NOT NULL, 'started', 'granted'
     ) AS became,
     toString(r.output_safety_decision) AS review, r.classes AS classes, r.choice AS choice,
@@ -200,7 +201,8 @@ FROM (SELECT *, {_GRANT_KEY}, {_ATTEMPT_KEY} FROM {{db}}.granted) AS g
 LEFT ANY JOIN (SELECT job_id, {_ATTEMPT_KEY}, worker_id, toNullable(log_timestamp) AS at FROM {STARTS_THAT_RAN}) AS s
     ON s.job_id = g.job_id AND s.attempt_key = g.attempt_key
 LEFT ANY JOIN (
-    SELECT job_id, {_GRANT_KEY}, true AS found, succeeded, output_safety_decision, classes, choice, by
+    SELECT job_id, {_GRANT_KEY}, true AS found, succeeded, output_safety_decision, classes, choice, by,
+        interrupted AND startsWith(worker_id, '{AGENT_POOL}.') AS is_interrupted
     FROM {{db}}.results
 ) AS r ON r.job_id = g.job_id AND r.grant_key = g.grant_key
 LEFT ANY JOIN (SELECT job_id, {_GRANT_KEY}, true AS found FROM {{db}}.quarantined) AS h
@@ -531,7 +533,7 @@ ORDER BY began_at, run_id"""
 
 _RUN_BY_AGENTS: Final = f"""
 SELECT
-    agent_id, count() AS ended, countIf(outcome IN ('succeeded', 'failed')) AS reported,
+    agent_id, count() AS ended, countIf(outcome IN ('succeeded', 'failed', 'interrupted')) AS reported,
     countIf(outcome = 'unknown') AS unreported, ended - reported - unreported AS never_started
 FROM (SELECT agent_id, job_id, argMax(outcome, seq) AS outcome FROM {{db}}.closed GROUP BY agent_id, job_id)
 WHERE (agent_id, job_id) IN (SELECT agent_id, job_id FROM {{db}}.granted WHERE pool = '{AGENT_POOL}')

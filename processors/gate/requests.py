@@ -79,7 +79,7 @@ def open_request(
         offer = job.approval.offer
         request.offered_scopes, request.permit = offer.scopes, offer.maximum
         request.conversation_permit = offer.for_conversation
-        _add_reading(ctx, request, reading or Reading())
+        _add_reading(ctx, intent, request, reading or Reading())
         request.identical_calls = others
         if (ask := get_workflow_ask(intent, rules)) is not None:
             request.unlocks, request.separate_step = ask.unlocks, ask.separate_step
@@ -97,11 +97,12 @@ def open_request(
     return request.request_id
 
 
-def _add_reading(ctx: GateContext, request: ApprovalRequest, reading: Reading) -> None:
+def _add_reading(ctx: GateContext, intent: Intent, request: ApprovalRequest, reading: Reading) -> None:
     """Add what the gate has read. Words that a front end has signed replace those that the agent reports."""
     request.effects, request.findings = reading.effects, reading.findings
     request.session = reading.signed_session or request.session
-    trusts_adapter = ADAPTER in ctx.control.policy.get_action(request.topic).request_from
+    sources = ctx.control.policy.get_action(request.topic).request_from
+    trusts_adapter = ADAPTER in sources and not intent.is_request_untrusted
     is_step = request.agent_id.startswith(WORKFLOW)
     request.is_session_trusted = not is_step and (trusts_adapter or reading.signed_session is not None)
 

@@ -58,6 +58,7 @@ from sluicegate.schemas.events import (
     TextFinding,
 )
 from sluicegate.schemas.ids import WORKFLOW, derive_id
+from sluicegate.schemas.job_events import REPORTED_OUTCOMES
 from sluicegate.streams.contract.topics import REQUESTS
 from sluicegate.streams.control.scopes import format_job_scope
 
@@ -624,9 +625,9 @@ def close_job(
     If an attempt or a part of the log was lost, the job may have taken effect, so its outcome is then `unknown`.
     ``is_refused`` says that the last attempt failed before it started.
     """
-    if _may_have_run_unrecorded(ctx, intent, job) and outcome not in ("succeeded", "failed", "unknown"):
+    if _may_have_run_unrecorded(ctx, intent, job) and outcome not in (*REPORTED_OUTCOMES, "unknown"):
         outcome, reason, by = "unknown", _LOST_RECORDS_REASON, BY_LOST_RECORDS
-    if job.attempt.lost and outcome not in ("succeeded", "failed", "unknown"):
+    if job.attempt.lost and outcome not in (*REPORTED_OUTCOMES, "unknown"):
         reason = f"{reason or outcome}{LOST_ATTEMPT_SUFFIX}"
         outcome = "unknown"
     ctx.journal(

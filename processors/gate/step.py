@@ -107,7 +107,6 @@ from sluicegate.schemas.events import (
     Incident,
     IncidentRecorded,
     Intent,
-    JobOutcome,
     LookupAnswer,
     NotWithdrawn,
     PermitCommandForwarded,
@@ -470,9 +469,8 @@ def on_result(ctx: GateContext, event: Result) -> None:
     intent = decode_intent(ctx, job)
     learn_from_result(ctx, intent, job, event)
     conversation_grants.record_result(ctx, intent, event.grant_id, job.attempt.granted_at_ms)
-    outcome: JobOutcome = "succeeded" if event.succeeded else "failed"
-    audits.draw_audit(ctx, intent, job, outcome, event)
-    close_job(ctx, intent, job, outcome, None, CLOSED_BY_REVIEW)
+    audits.draw_audit(ctx, intent, job, event.outcome, event)
+    close_job(ctx, intent, job, event.outcome, None, CLOSED_BY_REVIEW)
 
 
 def learn_from_result(ctx: GateContext, intent: Intent, job: JobEntry, event: Result) -> None:

@@ -103,7 +103,7 @@ def _end_job(ctx: GateContext, event: ev.Event, job: JobEntry) -> None:
         ctx.state.open_requests -= job.phase in ("asked", "confirming")
         close_job(ctx, intent, job, "withdrawn", REASON, BY_FAILSAFE)
     elif is_about_attempt and isinstance(event, ev.Result):
-        close_job(ctx, intent, job, "succeeded" if event.succeeded else "failed", None, CLOSED_BY_REVIEW)
+        close_job(ctx, intent, job, event.outcome, None, CLOSED_BY_REVIEW)
     elif is_about_attempt and isinstance(event, ev.AttemptEnded):
         close_job(ctx, intent, job, "unknown", REASON, BY_FAILSAFE)
     else:

@@ -19,6 +19,7 @@ from typing import Any, Final, Self
 from sluicegate.processors.notify.delivery_state import BEGIN, CHANNEL, GIVEN_UP
 from sluicegate.schemas import events as ev
 from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_PROBE
+from sluicegate.schemas.job_events import REPORTED_OUTCOMES
 from sluicegate.streams.contract.topics import SNAPSHOTS
 from sluicegate.text.fact_sources import describe_fact
 from sluicegate.text.formatting import format_time
@@ -214,7 +215,7 @@ def _choose_refused(event: ev.Refused) -> str:
 
 
 def _choose_closed(event: ev.Closed) -> str:
-    decider = "" if event.outcome in ("succeeded", "failed") else "{by: by @}"  # nobody decides how a run ends
+    decider = "" if event.outcome in REPORTED_OUTCOMES else "{by: by @}"  # nobody decides how a run ends
     return f"{JOB} ended: {{outcome}}{decider}{{reason:, @}}"
 
 
@@ -224,11 +225,13 @@ def _choose_breached(event: ev.Breached) -> str:
 
 def _choose_output(event: ev.Output) -> str:
     manner = "returned" if event.succeeded else "failed with"
+    if event.interrupted:
+        manner = "was interrupted, and reported"
     return f"{WORKER} {manner} {{output_size_bytes}} encrypted bytes for {JOB}"
 
 
 def _choose_result(event: ev.Result) -> str:
-    end = "succeeded" if event.succeeded else "failed"
+    end = "was interrupted" if event.outcome == "interrupted" else event.outcome
     delivery = "is delivered to the agent" if event.is_released else "is withheld"
     review = "{output_safety_decision} by rule {rule}{choice:, @}{by: by @}"
     review += "{observed_decision:, only observed, otherwise @}"

@@ -33,6 +33,7 @@ from sluicegate.schemas.ids import (
     GRANT_WITHDRAWN_DETAIL,
     derive_id,
 )
+from sluicegate.schemas.job_events import REPORTED_OUTCOMES
 
 GATE_EVENTS: Final = (
     *(ev.Decision, ev.Granted, ev.Held, ev.Compared, ev.LookupAwaited, ev.AttemptLost),
@@ -139,7 +140,7 @@ class _Submission:
             case "asked", ev.Resolution() as resolution if resolution.request_id == self._request_id:
                 return self._accept_resolution(resolution, events)
             case "granted", ev.Result() as result if is_current:
-                outcome = "succeeded" if result.succeeded else "failed"
+                outcome = result.outcome
                 return (
                     self._accept_close(events, outcome, CLOSED_BY_REVIEW) and getattr(events[0], "reason", None) is None
                 )
@@ -263,12 +264,12 @@ class _Submission:
 
         The event must name ``by`` and repeat the reason of the verdict ``quoted``, where these are given.
         """
-        if self._is_lost and outcome not in ("succeeded", "failed"):
+        if self._is_lost and outcome not in REPORTED_OUTCOMES:
             outcome = "unknown"
         if len(events) != 1:
             return False
         closed = events[0]
-        if getattr(closed, "by", None) == BY_LOST_RECORDS and outcome not in ("succeeded", "failed"):
+        if getattr(closed, "by", None) == BY_LOST_RECORDS and outcome not in REPORTED_OUTCOMES:
             outcome, by, quoted = "unknown", None, None  # the report says that the reason for this end is not proven
         if not isinstance(closed, ev.Closed) or (closed.outcome, closed.attempt) != (outcome, self._count_attempts()):
             return False

@@ -7,8 +7,8 @@ give the model only the reviewed output. Start reading at `client`, and then `li
 - `langchain`, `openai_agents` and `pydantic_ai` adapt these frameworks. They share `tools` and `threads`.
 - `lookups` has the functions with which an application supplies facts.
 - `values`, `tables` and `descriptions` convert Python objects to JSON for review, and back.
-- `status` has what a call returns, `conversations` adds the user's request to a call, and `api_requests` sends the
-  HTTP requests.
+- `status` has what a call returns, and `api_requests` sends the HTTP requests.
+- `conversations` adds what your program says about a call, and `background` adds what the framework knows about it.
 """
 
 from __future__ import annotations

@@ -24,9 +24,11 @@ from contextvars import ContextVar
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
 
+from sluicegate.adapters.background import Background, enclose, get_background
 from sluicegate.adapters.conversations import add_conversation, get_conversation_id, select_start_session
 from sluicegate.adapters.lifecycle import (
     CALLS_PATH,
+    LOGGER,
     RELAYED_TRACEPARENT,
     CallLookup,
     JobRequest,
@@ -69,34 +71,47 @@ Output = TypeVar("Output")
 Function = TypeVar("Function", bound=LookupFunction)
 
 
-class JobOptions(TypedDict, total=False):
-    """What an agent may say about a job besides topic and payload: the other fields of `POST /v1/jobs`.
+class CaseOptions(TypedDict, total=False):
+    """What reviewers learn about a call besides its arguments.
+
+    An adapter fills in what its framework knows. An option that you give wins, and None or `[]` turns the default off.
+
+    Attributes:
+        context: Any JSON that helps a reviewer to decide, or a function of topic and payload that returns it. By
+            default it has the model's `reason` and the `agents` that delegated the call. Your own keys are added.
+        confidence: How sure the agent is, from 0 to 1, or a function of topic and payload that returns it. If the
+            function fails or returns anything else, the job has no confidence.
+        parents: The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too. By default
+            it is the job within which the call is made.
+        on_behalf_of: The user for whom the agent acts. The user of the token, or of a signed request, takes precedence.
+        session: `request`, `signed_request`, `workspace`, `more_folders` and `cwd`. `conversation` sets it for
+            many calls. Without a `request`, reviewers see the user's latest message, which no rule trusts.
+    """
+
+    context: Any
+    confidence: float | Callable[[str, Any], Any] | None
+    parents: list[str]
+    on_behalf_of: str | None
+    session: Mapping[str, str | None] | None
+
+
+class JobOptions(CaseOptions, total=False):
+    """What an agent may say about a job besides topic and payload: `CaseOptions`, and these fields of `POST /v1/jobs`.
 
     Attributes:
         question: Requests a person's approval even if the policy does not, with this question.
-        context: Any JSON that helps a reviewer to decide.
-        confidence: How sure the agent is, from 0 to 1.
         risk_tags: Tags to add to those that the policy sets.
         correlation_id: The run or conversation that the job belongs to.
-        parents: The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too.
-        on_behalf_of: The user for whom the agent acts. The user of the token, or of a signed request, takes precedence.
         payload_types: Any JSON that says which types the payload's values have. `call` sets it by itself.
         tool_definition: The tool as its MCP server lists it now.
-        session: `request`, `signed_request`, `workspace`, `more_folders` and `cwd`. `conversation` sets it for
-            many calls.
         user_can_confirm: Whether you can ask your user. The status may then have a `user_question`; see `confirm`.
     """
 
     question: str | None
-    context: Any
-    confidence: float | None
     risk_tags: Sequence[str]
     correlation_id: str | None
-    parents: list[str]
-    on_behalf_of: str | None
     payload_types: Any
     tool_definition: dict[str, Any] | None
-    session: Mapping[str, str | None] | None
     user_can_confirm: bool
 
 
@@ -153,12 +168,39 @@ def facts() -> dict[str, Any]:
 
 
 @contextmanager
-def _set_permission(permission: Status) -> Iterator[None]:
+def _set_permission(permission: Status, url: str) -> Iterator[None]:
+    """While a job's tool runs, give the tool the permission, and make the job the parent of the calls inside it."""
+    background = get_background() or Background()
+    user = add_conversation(permission.submission or {}).get("on_behalf_of") or background.user
     token = _PERMISSION.set(permission)
     try:
-        yield
+        with enclose(background._replace(user=user, parent=permission.as_parent, parent_url=url)):
+            yield
     finally:
         _PERMISSION.reset(token)
+
+
+def _evaluate_options(topic: str, payload: Any, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options with the results of those that are functions.
+
+    They often read what a model has written, so a bad result must not fail the call. A missing confidence is safe,
+    because it never makes a decision less strict.
+    """
+    evaluated = dict(options)
+    for name in ("context", "confidence"):
+        if not callable(function := options.get(name)):
+            continue
+        try:
+            value = function(topic, payload)
+            if name == "confidence" and value is not None:
+                if isinstance(value, bool) or not 0 <= value <= 1:
+                    raise ValueError("a confidence is a number from 0 to 1")  # noqa: TRY301
+                value = float(value)
+        except Exception as error:  # noqa: BLE001
+            LOGGER.warning("a call of `%s` has no `%s`: %s: %s", topic, name, type(error).__name__, error)
+            value = None
+        evaluated[name] = value
+    return evaluated
 
 
 def _never_run(_: Any) -> NoReturn:
@@ -210,7 +252,14 @@ class _Operations(ABC, Generic[Answer, Output]):
 
     def _build_submission(self, topic: str, payload: Any, options: JobOptions) -> dict[str, Any]:
         offer = {"can_look_up": True} if self._lookups.can_answer(topic) else {}
-        return {"topic": topic, "payload": payload, **options, **offer}
+        return {"topic": topic, "payload": payload, **self._describe_case(topic, payload, options), **offer}
+
+    def _describe_case(self, topic: str, payload: Any, options: JobOptions) -> dict[str, Any]:
+        """Return the fields of a submission for these options, with the background of the current call."""
+        described = _evaluate_options(topic, payload, options)
+        if (background := get_background()) is not None:
+            described["background"] = background.to_json(self.url, options)
+        return described
 
     def lookup(self, topics: str) -> Callable[[Function], Function]:
         """Register a function that looks up facts for the gate, for actions with `lookup_by: application`.
@@ -397,7 +446,8 @@ class _Operations(ABC, Generic[Answer, Output]):
             Unavailable: The agent API does not answer.
         """
         ids = {"job_id": job_id or new_id(), "claim": claim or new_id()}
-        body = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **options}
+        described = self._describe_case(topic, payload, options)
+        body = {"topic": topic, "payload": payload, "wait_sec": wait_sec, **ids, **described}
         return self._request_status(JobRequest("POST", "/v1/jobs", body))
 
     def start(self, job_id: str, *, claim: str | None = None, wait_sec: float = WAIT_SEC) -> Answer:
@@ -587,7 +637,7 @@ class Client(_Operations[Status, Any]):
                     elif isinstance(step, LookupCall):
                         result = self._lookups.answer(step)
                     else:
-                        with _set_permission(step):
+                        with _set_permission(step, self.url):
                             result = run(step.payload)
                 except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle
                     step = lifecycle.throw(error)
@@ -656,7 +706,7 @@ class AsyncClient(_Operations[Coroutine[Any, Any, Status], Awaitable[Any]]):
                     elif isinstance(step, LookupCall):
                         result = await self._lookups.answer_async(step)
                     else:
-                        with _set_permission(step):
+                        with _set_permission(step, self.url):
                             async with asyncio.timeout(constraints().get("max_runtime_sec")):
                                 result = await run(step.payload)
                 except BaseException as error:  # noqa: BLE001  # the generator re-raises what it does not handle

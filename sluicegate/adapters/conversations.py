@@ -6,9 +6,9 @@
 
 With this, a policy can tell a recipient that the user has named from one that the model has chosen.
 
-The adapters do not take the request from a framework's messages. In a subagent the "user" is another model, so an
-injected text could pass off any recipient as the user's wish. Only the program that talks to the user knows their
-words.
+A message that an adapter finds in its framework (`background.py`) is only shown to reviewers. It may have been written
+by another model, so an injected text could pass off any recipient as the user's wish. Only the program that talks to
+the user knows their words.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ def conversation(
     *,
     request: str = "",
     signed_request: str = "",
+    on_behalf_of: str | None = None,
     workspace: str | None = None,
     more_folders: Sequence[str] = (),
 ) -> Iterator[None]:
@@ -43,6 +44,7 @@ def conversation(
         request: All that the user has written in it. Leave out what a model, a customer or a pasted mail says. If
             you give none, the last one that you gave for this conversation counts.
         signed_request: The request as a JWT that your front end has signed for this conversation.
+        on_behalf_of: The id of the user. The user of the token, or of a signed request, takes precedence.
         workspace: The folder that the agent works in.
         more_folders: Further folders of the workspace, such as git worktrees. Never let the model choose one.
 
@@ -62,7 +64,8 @@ def conversation(
         raise TypeError("`more_folders` must be a list of strings, not one string")
     folders = {"workspace": workspace, "more_folders": list(more_folders)}
     given = {"request": request, "signed_request": signed_request, **folders}
-    fields = {"correlation_id": conversation_id, "session": {name: text for name, text in given.items() if text}}
+    session = {name: text for name, text in given.items() if text}
+    fields = {"correlation_id": conversation_id, "on_behalf_of": on_behalf_of, "session": session}
     token = _JOB_FIELDS.set({name: value for name, value in fields.items() if value})
     try:
         yield

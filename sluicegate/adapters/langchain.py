@@ -5,8 +5,9 @@
 If a call of `pay` must wait for a person, the middleware *parks* the run with a LangGraph interrupt, and
 `Sluicegate.resume` continues it later. Tools that start inside a gated tool are gated too.
 
-`langchain_call.py` handles one call, and `langchain_results.py` converts its result for review. Importing this module
-patches `ToolNode` and, through `langchain_hooks.py`, a few other functions of LangChain.
+`langchain_call.py` handles one call, `langchain_background.py` finds what reviewers should know about it, and
+`langchain_results.py` converts its result for review. Importing this module patches `ToolNode` and, through
+`langchain_hooks.py`, a few other functions of LangChain.
 """
 
 from __future__ import annotations
@@ -91,7 +92,8 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
             if any(tool_call["id"] == call["id"] for tool_call in getattr(message, "tool_calls", ()))
         )
         message_id = next(message_ids, None) or (execution and execution.task_id)
-        return Call(self, call, request.runtime.config, (execution and execution.thread_id, message_id))
+        place = execution and execution.thread_id, message_id
+        return Call(self, call, request.runtime.config, place, messages=messages)
 
     def job_ids(self, parked: Sequence[Interrupt]) -> list[str]:
         return [interrupt.value[JOB_ID_KEY] for interrupt in parked if is_parked(interrupt)]

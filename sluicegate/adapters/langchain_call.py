@@ -29,6 +29,8 @@ from langgraph.prebuilt import ToolRuntime
 from langgraph.prebuilt.tool_node import msg_content_output
 from langgraph.types import Interrupt
 
+from sluicegate.adapters.background import Background, enclose
+from sluicegate.adapters.langchain_background import find_background
 from sluicegate.adapters.langchain_hooks import SCOPE, Scope
 from sluicegate.adapters.langchain_results import KIND, add_notice, describe, format_content, get_kind, rebuild
 from sluicegate.adapters.status import Failed, Status
@@ -78,14 +80,23 @@ class Call(Scope):
 
     ``call`` has the keys `name`, `args` and `id`. If the id is None, the caller gets the tool's plain value instead of
     a `ToolMessage`. ``place`` is a tuple that says where in the run the call is made, and becomes part of the job's id.
-    ``outer`` is the call inside which this one has started, if any.
+    ``outer`` is the call inside which this one has started, if any. ``messages`` are those of the calling agent.
     """
 
-    def __init__(self, gate: ToolGate[Any, Any], call: Any, config: Any, place: Any, outer: Call | None = None) -> None:
+    def __init__(
+        self,
+        gate: ToolGate[Any, Any],
+        call: Any,
+        config: Any,
+        place: Any,
+        outer: Call | None = None,
+        messages: Any = None,
+    ) -> None:
         super().__init__(config)
         self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
         self._configurable = config.get("configurable", {})
         self._options = name_conversation(self._configurable.get("thread_id"))
+        self.background: Background = find_background(config, self._id, messages, outer.background if outer else None)
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # Retries and loops repeat a call. Each repetition is a separate job, and keeps its number after a resume.
         self.counters: Any = (
@@ -115,14 +126,15 @@ class Call(Scope):
             return self._build_report()
 
         try:
-            if self._name in self._gate.ungated:
-                run_and_report(self._args)
-            else:
-                call = self._gate.call_without_parking if self._waits_in_place else self._gate.call
-                while not self._conclude(
-                    call(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
-                ):
-                    pass
+            with enclose(self.background):
+                if self._name in self._gate.ungated:
+                    run_and_report(self._args)
+                else:
+                    call = self._gate.call_without_parking if self._waits_in_place else self._gate.call
+                    while not self._conclude(
+                        call(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
+                    ):
+                        pass
         except BaseException as error:  # noqa: BLE001  # it is raised below, after the held runs have ended
             self._replace_outcome(error)
         for event in self.events:
@@ -138,14 +150,15 @@ class Call(Scope):
             return self._build_report()
 
         try:
-            if self._name in self._gate.ungated:
-                await run_and_report(self._args)
-            else:
-                acall = self._gate.acall_without_parking if self._waits_in_place else self._gate.acall
-                while not self._conclude(
-                    await acall(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
-                ):
-                    pass
+            with enclose(self.background):
+                if self._name in self._gate.ungated:
+                    await run_and_report(self._args)
+                else:
+                    acall = self._gate.acall_without_parking if self._waits_in_place else self._gate.acall
+                    while not self._conclude(
+                        await acall(self._name, self._next_job_id(), self._args, run_and_report, **self._options)
+                    ):
+                        pass
         except BaseException as error:  # noqa: BLE001
             self._replace_outcome(error)
         for event in self.events:

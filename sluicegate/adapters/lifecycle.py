@@ -210,9 +210,10 @@ def find_and_obtain_permission(
     lookup: CallLookup, claim: str, submission: dict[str, Any], budget: WaitBudget
 ) -> Lifecycle:
     """Ask the agent API for the job of a call, and go on as `obtain_permission` does."""
-    session = add_conversation(submission).get("session") or {}
+    stated = add_conversation(submission)
+    session = stated.get("session") or {}
     params: dict[str, Any] = {
-        **{name: submission[name] for name in CALL_TERMS if name in submission},
+        **{name: stated[name] for name in CALL_TERMS if name in stated},
         "topic": submission["topic"],
         "payload": encode_arguments(submission["payload"])[0],
         "correlation_id": get_conversation_id(submission),
@@ -220,6 +221,8 @@ def find_and_obtain_permission(
         "call_id": lookup.call_id,
         "prefix": lookup.prefix,
     }
+    if user := submission.get("background", {}).get("user"):
+        params["background"] = {"user": user}
 
     def find_and_obtain() -> Lifecycle:
         found = yield JobRequest("POST", CALLS_PATH, params)

@@ -11,7 +11,7 @@ steps:
    output. The SDK cannot park a run any more at this point, so any further wait happens in place.
 
 Importing this module patches the SDK (`_hook_into_sdk`), so that agents and tools which start inside a gated tool
-cannot bypass the gate.
+cannot bypass the gate, and so that a call knows the turn in which the model has made it.
 """
 
 # ruff: noqa: SLF001  # the SDK keeps what a wrapper of its tools needs in private names
@@ -27,14 +27,27 @@ from dataclasses import replace
 from functools import partial, wraps
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
-from agents import Agent, FunctionTool, Handoff, ItemHelpers, RunState, ToolApprovalItem, ToolOutputText, UserError
+from agents import (
+    Agent,
+    FunctionTool,
+    Handoff,
+    HandoffOutputItem,
+    ItemHelpers,
+    RunState,
+    ToolApprovalItem,
+    ToolOutputText,
+    UserError,
+)
 from agents import agent_tool_state as nested_runs
+from agents import run as sdk_run
 from agents import tool as sdk
 from agents.run import AgentRunner
+from agents.run_internal import run_loop, turn_resolution
 from agents.tool_context import ToolContext
 from agents.util import _approvals
 from pydantic import BaseModel
 
+from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_field
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.lifecycle import LOGGER
@@ -251,6 +264,38 @@ def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
     return agent
 
 
+def _describe_turn(turn: Mapping[str, Any]) -> Background:
+    """Return the background of the calls in one answer of a model, from the arguments with which the SDK runs them."""
+    given = turn["original_input"]
+    if not isinstance(given, str):
+        contents = (get_field(item, "content") for item in reversed(given) if get_field(item, "role") == "user")
+        given = extract_text(next(contents, None))
+    earlier = turn.get("pre_step_items") or turn.get("original_pre_step_items") or ()
+    handed_off = [item.source_agent.name for item in earlier if isinstance(item, HandoffOutputItem)]
+    said = filter(None, map(ItemHelpers.extract_text, turn["new_response"].output))
+    return describe_call(
+        [*handed_off, turn["bindings"].public_agent.name],
+        message=given,
+        user=get_field(turn["context_wrapper"].context, "user_id"),
+        reason="\n".join(said),
+        step=id(turn["new_response"]),  # a resumed turn may pass through both wrapped functions
+    )
+
+
+def _wrap_turn(run_calls: Any) -> Any:
+    """Wrap a function that runs the calls of a turn. `needs_approval` is told neither the agent nor what it said.
+
+    This also covers agents without the gate, so that a gated sub-agent does not take their words for the user's.
+    """
+
+    @wraps(run_calls)
+    async def run_with_background(**turn: Any) -> Any:
+        with enclose(_describe_turn(turn)):
+            return await run_calls(**turn)
+
+    return run_with_background
+
+
 def _hook_into_sdk() -> None:
     """Patch the SDK where it has no extension points. Agents and tools that are not gated are unaffected."""
     runner: Any = AgentRunner
@@ -283,6 +328,12 @@ def _hook_into_sdk() -> None:
 
     runner.run, runner.run_streamed, invoker_class.__call__ = run_gated, stream_gated, invoke_gated
     approvals.FunctionToolApproval = make_default_approval
+    for module, name in (
+        (turn_resolution, "execute_tools_and_side_effects"),
+        (sdk_run, "resolve_interrupted_turn"),
+        (run_loop, "resolve_interrupted_turn"),
+    ):
+        setattr(module, name, _wrap_turn(getattr(module, name)))
 
 
 _hook_into_sdk()
@@ -332,6 +383,7 @@ class _GatedInvoker(_Invoker):
             "claim": claim,
             "wait_sec": gate.wait_sec,
             "user_can_confirm": gate.user_confirms,
+            **gate.case_options,
         }
         with suppress(SluicegateError):  # `__call__` tries again, and tells the model about an error
             if (await gate.async_api.prepare(gate.topic(self.name), payload, **options)).pending:

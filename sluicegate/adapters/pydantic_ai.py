@@ -15,8 +15,8 @@ from __future__ import annotations
 import copy
 import json
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Iterator
-from contextlib import contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, fields, is_dataclass, replace
 from functools import partial, wraps
@@ -25,10 +25,12 @@ from typing import Any, Final, NamedTuple
 from pydantic import ValidationError
 from pydantic_ai import Agent, DeferredToolRequests, DeferredToolResults, ModelResponse, RunContext, ToolReturn
 from pydantic_ai import exceptions as errors
+from pydantic_ai._run_context import get_current_run_context
 from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
-from pydantic_ai.messages import BinaryContent, is_multi_modal_content, tool_return_ta
+from pydantic_ai.messages import BinaryContent, TextContent, UserPromptPart, is_multi_modal_content, tool_return_ta
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
+from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_background
 from sluicegate.adapters.client import new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
@@ -166,9 +168,58 @@ def _wrap_agent_iter(start_run: Any) -> Any:
                 inherited = copy.copy(gate)
                 inherited.parks = False  # the tool that runs this agent cannot handle a parked run
                 options["capabilities"] = [*capabilities, inherited]
-        return start_run(agent, *args, **options)
+        run, caller = start_run(agent, *args, **options), get_current_run_context()
+        if caller is not None and caller.tool_call_id is not None and get_background() is None:
+            # The tool of an agent without the gate starts this run. Its prompt must not pass for the user's message.
+            return _enclose_run(run, _describe_call(caller))
+        return run
 
     return start_gated_run
+
+
+@asynccontextmanager
+async def _enclose_run(run: Any, background: Background) -> AsyncIterator[Any]:
+    with enclose(background):
+        async with run as started:
+            yield started
+
+
+def _describe_call(ctx: RunContext[Any]) -> Background:
+    """Return the background of a call. A sub-agent's calls belong to the conversation of the outermost agent."""
+    response = _find_response(ctx)
+    background = describe_call(
+        [(ctx.agent and ctx.agent.name) or "agent"],
+        message=_find_message(ctx),
+        user=ctx.user_id,
+        reason=(response and response.text) or "",
+        step=ctx.run_id,
+    )
+    return background._replace(conversation_id=background.conversation_id or ctx.conversation_id)
+
+
+def _find_response(ctx: RunContext[Any]) -> ModelResponse | None:
+    """Return the answer in which the model has made the current call."""
+    for message in reversed(ctx.messages):
+        if isinstance(message, ModelResponse) and any(
+            call.tool_call_id == ctx.tool_call_id for call in message.tool_calls
+        ):
+            return message
+    return None
+
+
+def _find_message(ctx: RunContext[Any]) -> str:
+    """Return the text of the run's prompt. A resumed run has none, so it gets the last prompt in its history."""
+    content = ctx.prompt
+    if content is None:
+        for earlier, message in zip([None, *ctx.messages], ctx.messages, strict=False):
+            # What a tool returns or enqueues can be a `UserPromptPart` too, so only the start of a run counts.
+            starts_run = earlier is None or message.run_id is None or message.run_id != earlier.run_id
+            if starts_run and not any(hasattr(part, "tool_call_id") for part in message.parts):
+                prompts = [part.content for part in message.parts if isinstance(part, UserPromptPart)]
+                content = prompts[-1] if prompts else content
+    if content is None or isinstance(content, str):
+        return content or ""
+    return extract_text([part.content if isinstance(part, TextContent) else part for part in content])
 
 
 Agent.iter = _wrap_agent_iter(Agent.iter)  # type: ignore[method-assign]
@@ -199,6 +250,11 @@ class _Call:
 
         With ``parks``, a job that must wait raises `ApprovalRequired`. A job without a result raises ``refusal``.
         """
+        background = _describe_call(self.ctx)
+        with enclose(background):
+            return await self._execute(background.conversation_id, parks=parks, refusal=refusal)
+
+    async def _execute(self, conversation_id: str | None, *, parks: bool, refusal: type[Exception]) -> Any:
         if self.name in self.gate.ungated:
             with _set_enclosing_gate(self.gate):
                 return await self.invoke(self.arguments, self.ctx)
@@ -215,7 +271,7 @@ class _Call:
         if ctx.tool_call_approved:  # whoever approved it may have changed its arguments
             job_id += job_id_of(submitted)[4:13]
         call: Callable[..., Awaitable[Status]] = self.gate.acall if parks else self.gate.acall_without_parking
-        acall = partial(call, **name_conversation(ctx.conversation_id))
+        acall = partial(call, **name_conversation(conversation_id))
         run = partial(self._run, ctx, submitted)
         if is_resumed:
             # Send no payload: a default such as `now()` has been evaluated again, but the job keeps its first payload.
@@ -259,13 +315,8 @@ class _Call:
         if ctx.tool_call_id is None or ctx.partial_output:
             return new_id()
         counts[self.name] += 1
-        response_times = (
-            message.timestamp.timestamp()
-            for message in reversed(ctx.messages)
-            if isinstance(message, ModelResponse)
-            and any(call.tool_call_id == ctx.tool_call_id for call in message.tool_calls)
-        )
-        response_key = next(response_times, (ctx.run_id, ctx.run_step))
+        response = _find_response(ctx)
+        response_key = (ctx.run_id, ctx.run_step) if response is None else response.timestamp.timestamp()
         return job_id_of(response_key, ctx.tool_call_id, self.name, counts[self.name])
 
     def _build_payload(self) -> Any:

@@ -37,6 +37,7 @@ class Status:
         run_by: `agent` or `worker`.
         payload: With a permission: the arguments to run it with.
         constraints: With a permission: its limits, by name.
+        as_parent: With a permission: how a call that is made within this job names it in `parents`.
         met_constraints: With a permission: the constraints that the gate has checked against the looked-up facts.
         facts: With a permission: the facts that the application has supplied; never for the model.
         lookup: The facts that the gate needs from the application now; see `Client.lookup`. Never for the model.
@@ -69,6 +70,7 @@ class Status:
     review: str | None = None
     reviewer_question: str | None = None
     user_question: str | None = field(default=None, repr=False, kw_only=True)
+    as_parent: str | None = field(default=None, repr=False, kw_only=True)
     met_constraints: list[str] | None = field(default=None, repr=False, kw_only=True)
     facts: dict[str, Any] | None = field(default=None, repr=False, kw_only=True)
     lookup: dict[str, Any] | None = field(default=None, repr=False, kw_only=True)

@@ -15,6 +15,8 @@ from contextvars import Context, ContextVar, copy_context
 from functools import wraps
 from typing import Any, Final
 
+from sluicegate.adapters.background import ENCLOSING
+
 _VARIABLES: Final[list[ContextVar[Any]]] = []
 
 
@@ -22,6 +24,7 @@ def make_inherited_variable(name: str) -> ContextVar[Any]:
     """Create a context variable, None by default, that threads and the tasks of a thread pool inherit."""
     if not _VARIABLES:
         _wrap_threads()
+        _VARIABLES.append(ENCLOSING)
     _VARIABLES.append(ContextVar(name, default=None))
     return _VARIABLES[-1]
 

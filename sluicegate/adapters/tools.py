@@ -19,9 +19,9 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final, Generic, TypeVar, Unpack
 
-from sluicegate.adapters.client import WAIT_SEC, AsyncClient, Client, Function, Refused, Status, message_of
+from sluicegate.adapters.client import WAIT_SEC, AsyncClient, CaseOptions, Client, Function, Refused, Status, message_of
 from sluicegate.adapters.conversations import get_conversation_id
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.files.names import tool_topic
@@ -32,6 +32,8 @@ JOB_ID_KEY: Final = "sluicegate_job_id"
 
 TRIES_MAX: Final = 100
 """The most jobs for one call of a tool that is interrupted again and again."""
+
+_RESUME_OPTIONS: Final = frozenset({"wait_sec", "enforces", "claim", "session"})
 
 Parked = TypeVar("Parked")
 Resumed = TypeVar("Resumed")
@@ -101,9 +103,11 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         token: The agent's token; by default the variable `SLUICEGATE_TOKEN`.
         ca_file: Your own CA, as PEM; by default the variable `SLUICEGATE_CA_FILE`.
         retry_sec: For how many seconds a failed request is retried.
+        **options: What reviewers learn about each call, such as its `confidence`; see `CaseOptions`.
 
     Raises:
         BadInput: The URL or the token is missing, or `ungated` is not a list.
+        TypeError: An option is unknown.
 
     Example:
         ```python
@@ -124,7 +128,10 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         token: str | None = None,
         ca_file: str | None = None,
         retry_sec: float = 10,
+        **options: Unpack[CaseOptions],
     ) -> None:
+        if unknown := sorted(options.keys() - CaseOptions.__optional_keys__):
+            raise TypeError(f"`Sluicegate` has no option `{unknown[0]}`; check its spelling")
         if isinstance(ungated, str):
             raise BadInput(f'`ungated` is a list of names; write `["{ungated}"]`')
         self.api = Client(url, token, ca_file=ca_file, retry_sec=retry_sec)
@@ -134,6 +141,8 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         self.ungated, self.wait_sec = frozenset(ungated), wait_sec
         self.user_confirms = user_confirms
         """Whether the user can be asked."""
+        self.case_options = options
+        """The `CaseOptions` of each call."""
         self._group, self._topics, self._enforces = group, topics or {}, enforces or {}
 
     @abstractmethod
@@ -258,7 +267,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
 
     def _get_call_options(self, tool: str) -> dict[str, Any]:
         asking = {"user_can_confirm": True} if self.user_confirms else {}
-        return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ()), **asking}
+        return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ()), **asking, **self.case_options}
 
     def call(self, tool: str, job_id: str, payload: Any, run: Callable[[Any], Any], **more: Any) -> Status:
         """Run `Client.call` for a tool. An error of the agent API is returned as a status instead of being raised.
@@ -283,7 +292,7 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         options = self._get_call_options(tool) | more
         try:
             if payload is None:
-                options = {name: options[name] for name in options.keys() - {"user_can_confirm", "correlation_id"}}
+                options = {name: options[name] for name in options.keys() & _RESUME_OPTIONS}
                 return await self.async_api.resume(job_id, run, topic=self.topic(tool), **options)
             for try_id in iter_try_ids(job_id):
                 status = await self.async_api.call(self.topic(tool), payload, run, job_id=try_id, **options)

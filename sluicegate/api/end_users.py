@@ -37,7 +37,11 @@ def find_oidc_user(claims: Mapping[str, Any], agent_id: str) -> str:
     )
     if subject in (client, agent_id) or is_auth0_client or is_entra_client or is_keycloak_client:
         return ""
-    return subject if re.fullmatch(ID, subject) else derive_id("subject", subject)
+    return _to_user_id(subject)
+
+
+def _to_user_id(name: str) -> str:
+    return name if re.fullmatch(ID, name) else derive_id("subject", name)
 
 
 def get_token_user() -> EndUser:
@@ -53,8 +57,21 @@ def choose_user(policy: CompiledPolicy, agent_id: str, params: Submission | Call
     user = get_token_user()
     signed_request = "" if params.session is None else params.session.signed_request
     if peek_user(signed_request) is None:
-        return user if user.is_authenticated else EndUser(params.on_behalf_of)
+        name = "" if params.background is None else params.background.user
+        claimed = params.on_behalf_of or (_to_user_id(name) if name else None)
+        return user if user.is_authenticated else EndUser(claimed)
     return _verify_user(policy, agent_id, signed_request, params.correlation_id, at_ms)
+
+
+def keep_user(chosen: EndUser, first: EndUser | None) -> EndUser:
+    """Return the user of a repeated submission that leaves its user to the framework. ``first`` is its job's user.
+
+    A program often resumes a run without naming the user again. That must continue the job, as `start` would. Two
+    different users stay different, and so does an authenticated one.
+    """
+    if first is None or chosen.is_authenticated or first.is_authenticated:
+        return chosen
+    return first if None in (chosen.id, first.id) else chosen
 
 
 def find_signed_user(policy: CompiledPolicy, agent_id: str, params: Start | Facts) -> EndUser | None:

@@ -10,6 +10,7 @@ from sluicegate.files.names import AGENT_TAG, ID
 
 WAIT_SEC_MAX: Final = 55
 """Many clients and proxies drop a call after 60 s."""
+PARENTS_MAX: Final = 32
 JOB_ID: Final = r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,199}$"
 """Only what can appear in a URL's path as it is."""
 
@@ -50,6 +51,25 @@ class SessionFields(Model):
     """Further folders of the workspace, such as git worktrees. The first 64 count."""
 
 
+class Background(Model):
+    """What the agent's framework knows about a call, for reviewers. It never makes a decision less strict.
+
+    A text that is too long is cut. When a call is repeated, its job keeps the first background.
+    """
+
+    message: str = ""
+    """The user's latest message. It is shown if the job has no other request of the user. No `request_from` trusts it,
+    but a rule may test it for phrases."""
+    user: str = ""
+    """The end user, if no token, signed request or `on_behalf_of` names one. A name that is no id is hashed."""
+    reason: str = ""
+    """What the model said when it made the call. It becomes the key `reason` of the context, unless that has one."""
+    agents: list[str] = []
+    """The framework's agents through which the work came, the outermost first. It becomes `agents` in the context."""
+    parent: str = ""
+    """The `as_parent` of the job within which this call is made. It is added to `parents`."""
+
+
 class Start(Wait):
     """A call that is ready to run a job itself."""
 
@@ -81,7 +101,7 @@ class CallTerms(Model):
     """Tags to add to those that the policy gives the topic."""
     on_behalf_of: Id | None = None
     """The user for whom the agent acts. The user of your token, or of a signed request, takes precedence."""
-    parents: Annotated[list[Id], Field(max_length=32)] = []
+    parents: Annotated[list[Id], Field(max_length=PARENTS_MAX)] = []
     """The jobs that led to this one, each as `job:AGENT/ID`. Their agents' levels, pauses and denials bind it too."""
     user_can_confirm: bool = False
     """Whether you can ask your user. Where the policy accepts that, the answer then has a `user_question`."""
@@ -109,6 +129,8 @@ class Submission(CallTerms, Start):
     """The run or conversation that the job belongs to. A reviewer's denial stands for identical calls in it."""
     session: SessionFields | None = None
     """What the user has asked for, and the workspace. The model must not be able to write these."""
+    background: Background | None = None
+    """What the agent's framework knows about the call."""
 
 
 class CallLookup(CallTerms):
@@ -123,6 +145,8 @@ class CallLookup(CallTerms):
     minutes."""
     session: SessionFields | None = None
     """The folders in which the call runs, and the signed request if that names the user."""
+    background: Background | None = None
+    """Only its `user` counts here."""
     call_id: Id | None = None
     """An id that the model's host gave the call, if there is one. Calls with different ids are separate jobs."""
     prefix: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.:@+=-]{0,139}$")] = "call-"
@@ -250,6 +274,8 @@ class JobStatus(Model):
     """If `permitted`: the arguments to run it with. A person may have edited them."""
     payload_types: Any = None
     """If `permitted`: as submitted."""
+    as_parent: str | None = None
+    """If `permitted`: how a call that is made within this job names it, as `job:AGENT/ID`."""
     constraints: dict[str, Any] | None = None
     """If `permitted`: the limits to obey. If you cannot obey one, do not run the job, and report a failure."""
     met_constraints: list[str] | None = None

@@ -17,14 +17,16 @@ import msgspec
 from pydantic import BaseModel
 
 from sluicegate.adapters.tools import hash_conversation_id
+from sluicegate.api.background import add_to_context, add_to_parents
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
-from sluicegate.api.end_users import choose_user, find_signed_user, get_token_user
+from sluicegate.api.end_users import choose_user, find_signed_user, get_token_user, keep_user
 from sluicegate.api.jobs.agent_jobs import INDEX_LAG_SEC_MAX, RECHECK_SEC, STEP_SEC_MAX, AgentJobs, Call, Declined
 from sluicegate.api.jobs.job import TrackedJob, derive_runner_id
 from sluicegate.api.models import (
     WAIT_SEC_MAX,
+    Background,
     CallLookup,
     CallTerms,
     Cancellation,
@@ -54,7 +56,7 @@ from sluicegate.api.status import (
     describe_edits,
     get_error_type,
 )
-from sluicegate.clients.jobs.intents import new_job_id
+from sluicegate.clients.jobs.intents import add_notes, new_job_id
 from sluicegate.grants.decision import Refuse
 from sluicegate.grants.decision import Start as Permission
 from sluicegate.grants.large_outputs import to_api_review
@@ -74,12 +76,13 @@ from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import ConversationEnded
 from sluicegate.schemas.ids import TOKEN_ID_CHARS, derive_id, token_sha256
 from sluicegate.schemas.session import Session
+from sluicegate.schemas.signed_requests import peek_claim
 from sluicegate.schemas.strict_json import to_json_bytes
 from sluicegate.schemas.tool_definitions import definition_hash, definition_text, describe_changes
 from sluicegate.streams.contract import wall_clock
 from sluicegate.streams.control.scopes import LOST_RECORDS_MESSAGE
 
-FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm", "parents", "can_look_up")
+FORWARDED_FIELDS: Final = ("confidence", "risk_tags", "correlation_id", "user_can_confirm", "can_look_up")
 MODEL_EXTRA_SEC: Final = 10.0
 """How much longer than its `wait_sec` a call waits for a model. Our clients give up on a response after 15 s more."""
 CHECK_SEC_MAX: Final = 10.0
@@ -123,6 +126,7 @@ class RequestContext:
         """Build the response that describes a job to the caller with ``claim``. The rest is as `build_job_status`."""
         outcome = await self.jobs.join_parts(job, await self.jobs.get_outcome(job))
         status = build_job_status(job, outcome, permission, has_parts=has_parts)
+        status.as_parent = None if permission is None else f"job:{self.jobs.agent_id}/{job.job_id}"
         if job.state in ("waiting", "paused") and self.jobs.may_have_run_unrecorded(job.job_id):
             status.message = f"{LOST_RECORDS_MESSAGE.capitalize()}."
         status.user_question = await self.jobs.describe_question(job) if job.asks_user else None
@@ -186,8 +190,10 @@ class RequestContext:
     async def submit(self, job_id: str, topic: str, payload: LoggableValue, context: Any, **options: Any) -> TrackedJob:
         """Submit as `AgentJobs.submit` does. Also raises Declined for a topic or payload that policy rejects.
 
-        The job gets the user's request of its conversation, unless its session has one.
+        The job gets the user's request of its conversation, unless its session has one. If the policy does not need
+        that request, or there is none, reviewers still get the option ``message``, which no rule trusts.
         """
+        message = options.pop("message", "")
         agent_id, session = self.jobs.agent_id, options.get("session") or Session()
         if not (await self.jobs.read_in_turn(job_id)).job_hash:  # only new jobs: the policy may have changed since
             with suppress(OverBudget), Budget():  # this only helps the caller; the gate checks the schema itself
@@ -197,7 +203,9 @@ class RequestContext:
                 await self.remember_request(conversation_id, session.request)
             session = await self.add_request(topic, session, conversation_id)
         version = self.catalogue.policy.agents[agent_id].version
-        options["session"] = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
+        options["session"] = needed = self.catalogue.select_needed(topic, session, self.jobs.run_folders)
+        if message and not needed.request and not peek_claim(needed.signed_request, "request"):
+            options |= {"session": msgspec.structs.replace(needed, request=message), "is_request_untrusted": True}
         if context is not None:
             context = json.loads((await self.jobs.run_in_thread(make_loggable, context)).content)
         options["context"], options["user"] = context, self.user
@@ -217,6 +225,11 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
     # A run that is resumed repeats its submission, and its signed request may have expired meanwhile.
     is_resumed = session.signed_request and (await ctx.jobs.read_in_turn(ctx.job_id)).job_hash
     ctx.user = choose_user(ctx.catalogue.policy, ctx.jobs.agent_id, params, None if is_resumed else wall_clock.now_ms())
+    if params.background is not None and params.on_behalf_of is None and not is_in_series(ctx.job_id):
+        ctx.user = keep_user(ctx.user, (await ctx.jobs.read_in_turn(ctx.job_id)).user)
+    background = params.background or Background()
+    options["message"] = session.request or background.message
+    options["parents"] = add_to_parents(params.parents, background)
     options["terms_hash"] = terms_hash = ctx.hash_terms(params.topic, params)
     call_hash = ctx.hash_call(params.topic, json.loads(payload.content), session)
     recorded_definition = ctx.catalogue.policy.get_action(params.topic).tool_definition
@@ -231,7 +244,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
         ctx.job_id = running_job.job_id
         return await _take_permission(ctx, params, claim, payload)
     notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
-    context = notes | ({} if params.context is None else {"context": params.context}) if notes else params.context
+    context = add_notes(notes, add_to_context(params.context, background))
 
     async def submit(job_id: str) -> TrackedJob:
         ctx.job_id, is_reserved = job_id, RESERVED_JOB_ID.match(job_id) is not None

@@ -100,7 +100,10 @@ def build_job_status(
 
     ``has_parts`` says that the caller will put back the parts of the output that are not in the log.
     """
-    state: State = job.state if permission is None else "permitted"
+    # Clients know an interrupted job as `failed` with the field `interrupted`.
+    state: State = "failed" if job.state == "interrupted" else job.state
+    if permission is not None:
+        state = "permitted"
     status = JobStatus(job_id=job.job_id, state=state, done=outcome is not None, message=MESSAGES[state])
     if job.decision is not None:
         status.reason = job.decision.reason
@@ -146,7 +149,7 @@ def has_run(job: TrackedJob, outcome: Outcome | None) -> bool | None:
     """Return whether the tool of a job that has ended was called. None means that it may have been."""
     if outcome is None or outcome.outcome == "unknown":
         return None
-    if outcome.outcome != "failed":
+    if outcome.outcome not in ("failed", "interrupted"):
         return outcome.outcome == "succeeded"
     result, closed, error_type = job.result, job.fold.submission.closed, get_error_type(outcome.value)
     if result is None:

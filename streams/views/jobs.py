@@ -45,6 +45,7 @@ from sluicegate.schemas.events import (
     SubmissionEvent,
 )
 from sluicegate.schemas.ids import AGENT_POOL, WORKFLOW_POOL
+from sluicegate.schemas.job_events import REPORTED_OUTCOMES, ReportedOutcome
 
 __all__ = ["OUTCOMES", "JobState", "JobView", "apply", "get_outcome", "get_runner_at_grant"]
 
@@ -52,7 +53,7 @@ OUTCOMES: Final[frozenset[str]] = frozenset(get_args(get_args(JobOutcome)[0]))
 """The states of a job that has ended."""
 CLAIM_MS_MAX: Final = 5_000
 """How long after an intent its `runner_id` counts. The caller that sent the intent waits longer than this."""
-_AttemptState = Literal["queued", "running", "output_held", "succeeded", "failed"]
+_AttemptState = Literal["queued", "running", "output_held", "succeeded", "failed", "interrupted"]
 
 
 class JobView(msgspec.Struct, frozen=True, array_like=True):
@@ -85,7 +86,7 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
     review_state: _AttemptState | None = None
     started_by: str | None = None
     is_reported_late: bool = False
-    result_outcome: Literal["succeeded", "failed"] | None = None
+    result_outcome: ReportedOutcome | None = None
     asks: Asked = "nobody"
     asked_seq: int = 0
     basis: tuple[str, ...] = ()
@@ -93,11 +94,11 @@ class JobView(msgspec.Struct, frozen=True, array_like=True):
     @property
     def state(self) -> JobState | None:
         """The state of the job; None until an event of the gate was applied."""
-        if self.gate_state is None or self.gate_state in ("succeeded", "failed"):
+        if self.gate_state is None or self.gate_state in REPORTED_OUTCOMES:
             return self.gate_state
         if self.is_reported_late and self.result_outcome is not None:
             return self.result_outcome  # the gate may have forgotten the job, and would then not close it again
-        if self.review_state in ("output_held", "succeeded", "failed"):
+        if self.review_state in ("output_held", *REPORTED_OUTCOMES):
             return self.review_state  # no attempt follows an output, and a late one corrects `unknown`
         if self.gate_state != "queued" or not self.attempt or self.review_attempt > self.attempt:
             return self.gate_state
@@ -135,7 +136,7 @@ def apply(view: JobView, event: Event) -> JobView:
     if isinstance(event, AttemptReopened):
         view = replace(view, is_reported_late=True)
     elif isinstance(event, Result):
-        view = replace(view, result_outcome="succeeded" if event.succeeded else "failed")
+        view = replace(view, result_outcome=event.outcome)
     if isinstance(event, (AttemptStarted, AttemptRenewed, AttemptReopened, AttemptEnded, Quarantined, Result)):
         return _apply_review(view, event) if event.seq > view.review_seq else view
     view, state = _apply_oversight(view, event), _get_gate_state(event)
@@ -203,7 +204,7 @@ def _apply_review(
         state = "queued"  # the gate says what follows
         started_by = started_by if event.has_started else None
     elif isinstance(event, Result) and event.is_released:
-        state = "succeeded" if event.succeeded else "failed"
+        state = event.outcome
     elif isinstance(event, (Quarantined, Result)):
         state = "output_held"  # a job whose output is never released ends with the gate's `Closed`
     return replace(view, review_seq=event.seq, review_attempt=event.attempt, review_state=state, started_by=started_by)

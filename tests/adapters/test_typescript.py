@@ -17,6 +17,7 @@ import pytest
 
 from sluicegate.adapters.status import NO_ANSWER, NOT_ACCEPTED
 from sluicegate.api.status import MESSAGES, describe_edits
+from sluicegate.schemas.events import Decision
 from tests.support.adapters.conformance import make_png
 from tests.support.adapters.conformance_typescript import make_project
 from tests.support.fixtures.api import HELD, REDACTED, ApiTenant
@@ -265,3 +266,16 @@ def test_a_local_gate_is_reached_without_the_programs_proxy(folder: Path, api_te
     """
     command = ["node", "--input-type=module", "--eval", program]
     subprocess.run(command, cwd=folder, env=os.environ | api_tenant.environment, check=True, timeout=60)
+
+
+def test_the_reviewer_gets_the_whole_case_of_a_sub_agent(chat: Chat) -> None:
+    """The message is the customer's, and not the task that the supervisor has written."""
+    given = {"runId": chat.id, "message": "My sofa broke", "input": {"id": chat.id, "sure": 0.8, "reason": "Damaged"}}
+    with chat.node("background.js", json.dumps(given)) as process:
+        request = chat.site.request(chat.id)
+        chat.site.approve(chat.id)
+        assert "paid" in process.communicate(timeout=30)[0]
+    assert (request.user_request, request.on_behalf_of, request.facts["confidence"][0]) == ("My sofa broke", "mia", 0.8)
+    assert json.loads(request.context or "") == {"reason": "Damaged", "agents": ["supervisor", "refunds"]}
+    (parent,) = chat.site.list_decisions(request.job_id, Decision)[0].parents
+    assert chat.state(parent.removeprefix("job:bot/")) == "succeeded"

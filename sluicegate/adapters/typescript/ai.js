@@ -1,6 +1,7 @@
 // The wrapper for the Vercel AI SDK; ai.d.ts documents it. It imports nothing of the SDK.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { describeCall, enclose, openScope } from "./background.js";
 import { Client, ClientError, messageOf, ok, textOf } from "./index.js";
 
 const CHECK = "sluicegate_check";
@@ -27,6 +28,9 @@ const HANDLE_SCHEMA = {
 const delegation = new AsyncLocalStorage();
 // The function behind each `execute` that was made here; null for one that `gated` has returned.
 const originals = new WeakMap();
+// The `functionId` of a run, by the messages of its step: `execute` gets these, but not the name of its agent.
+const agentNames = new WeakMap();
+const describe = (call = {}) => describeCall(call, agentNames.get(call.messages));
 
 // The SDK tells every integration the tools of each run that starts, and takes no refusal. So the tools of a run inside
 // a tool are changed in place. Where no gate is around them, they go on working as before.
@@ -34,6 +38,9 @@ const originals = new WeakMap();
   onStart({ tools }) {
     const outer = delegation.getStore();
     for (const name of Object.keys((outer && tools) || {})) gateInPlace(tools, name) || outer.escaped(name);
+  },
+  onToolCallStart({ messages, functionId }) {
+    agentNames.set(messages, functionId);
   },
 });
 
@@ -67,8 +74,8 @@ export function gated(group, tools, options = {}) {
   const withdraw = (jobId) => client.withdraw(jobId).catch((error) => error.code === "too_late" || onError(error));
   signal?.addEventListener("abort", () => waiting.forEach(withdraw));
 
-  // Run a tool so that the tools of any sub-agent in it are gated too.
-  function delegating(execute, input, call) {
+  // Run a tool so that the tools of any sub-agent in it are gated too. A gated tool has its `background` already.
+  function delegating(execute, input, call, background) {
     const escaped = [];
     const outer = {
       gate: (name, original) => (ungated.includes(name) ? undefined : gate(name, original, crypto.randomUUID())),
@@ -81,10 +88,13 @@ export function gated(group, tools, options = {}) {
       onError(error);
       throw error;
     };
-    const result = delegation.run(outer, execute, input, call);
-    if (!result?.[Symbol.asyncIterator]) return Promise.resolve(result).then(checked);
+    const scope = background && openScope(background);
+    const inside = (work) => delegation.run(outer, () => (scope ? scope.run(work) : work()));
+    const result = inside(() => execute(input, call));
+    if (!result?.[Symbol.asyncIterator]) return Promise.resolve(result).then(checked).finally(scope?.close);
     const outputs = result[Symbol.asyncIterator]();
-    const next = () => delegation.run(outer, () => outputs.next()).then(checked);
+    const closeAtEnd = (item) => (item.done && scope?.close(), item);
+    const next = () => inside(() => outputs.next()).then(closeAtEnd).then(checked);
     return { [Symbol.asyncIterator]: () => ({ next, return: (value) => outputs.return?.(value) ?? { done: true } }) };
   }
 
@@ -96,7 +106,8 @@ export function gated(group, tools, options = {}) {
     let status;
     try {
       const lookup = Object.hasOwn(lookups, name) ? lookups[name] : undefined;
-      status = await ask(execute && run, { waitSec, enforces: enforces[name], lookup, signal: ended });
+      const more = { waitSec, enforces: enforces[name], lookup, signal: ended };
+      status = await enclose(describe(call), () => ask(execute && run, more));
       if (isNested && !status.done) status = await client.withdraw(status.job_id).catch(() => status);
     } catch (error) {
       if (ended.aborted) throw ended.reason;
@@ -144,7 +155,7 @@ export function gated(group, tools, options = {}) {
       const advice = "name it in `ungated` if your application answers it, or in `workers` if a worker runs it";
       throw new ClientError("settings", `the tool \`${name}\` has no \`execute\`; ${advice}`);
     }
-    const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call);
+    const execute = names.includes(name) ? gate(name, original) : (input, call) => delegating(original, input, call, describe(call));
     originals.set(execute, null);
     return [name, { ...tool, execute, toModelOutput: (given) => modelOutputOf(tool, given) }];
   }

@@ -96,19 +96,24 @@ export interface CallOptions extends Omit<ResumeOptions, "topic"> {
    * its conversation that is still open, and is otherwise a new job.
    */
   jobId?: string;
-  /** Other fields of `POST /v1/jobs`. */
+  /**
+   * Other fields of `POST /v1/jobs`. By default reviewers also get the user's message, the user, the delegating agents
+   * and the job within which the call is made. A field that you give wins, and null or `[]` turns the default off.
+   */
   fields?: {
     question?: string;
-    context?: unknown;
-    confidence?: number;
+    /** Any JSON, or a function of topic and payload that returns it. Its key `reason` is shown as the agent's reason. */
+    context?: ((topic: string, payload: any) => unknown) | {} | null;
+    /** From 0 to 1. If a function throws or returns anything else, the job has no confidence. */
+    confidence?: number | ((topic: string, payload: any) => number | undefined);
     risk_tags?: string[];
     correlation_id?: string;
-    on_behalf_of?: string;
+    on_behalf_of?: string | null;
     /** The jobs that led to this one, each as `job:AGENT/ID`. Their agents restrict this job too. */
     parents?: string[];
     /** Whether you can ask your user. The status may then have a `user_question`. */
     user_can_confirm?: boolean;
-    session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string; more_folders?: string[] };
+    session?: { request?: string; signed_request?: string; workspace?: string; cwd?: string; more_folders?: string[] } | null;
   };
 }
 
@@ -119,6 +124,8 @@ export interface Conversation {
   request?: string;
   /** The same as a JWT that your front end has signed for this conversation. */
   signedRequest?: string;
+  /** The id of the user. The user of the token, or of a signed request, takes precedence. */
+  onBehalfOf?: string;
   /** The folder that the agent works in. */
   workspace?: string;
   /** Further folders of the workspace, such as git worktrees. Never let the model choose one. */

@@ -5,6 +5,7 @@ import http from "node:http";
 import https from "node:https";
 import { text as readText } from "node:stream/consumers";
 
+import { backgroundOf, enclose, evaluateFields, getBackground } from "./background.js";
 import { fromJson, restore, toJson } from "./values.js";
 
 const WAIT_SEC = 30;
@@ -28,9 +29,9 @@ const openCalls = new Map();
 
 const conversations = new AsyncLocalStorage();
 
-export function conversation({ id, request, signedRequest, workspace, moreFolders }, run) {
+export function conversation({ id, request, signedRequest, onBehalfOf, workspace, moreFolders }, run) {
   const session = { request, signed_request: signedRequest, workspace, more_folders: moreFolders };
-  return conversations.run({ correlation_id: id, session }, run);
+  return conversations.run({ correlation_id: id, on_behalf_of: onBehalfOf, session }, run);
 }
 
 export class ClientError extends Error {
@@ -96,13 +97,18 @@ export class Client {
     return send({ facts }).catch((error) => (BAD_ARGUMENT_CODES.includes(error.code) ? fail(error) : Promise.reject(error)));
   }
 
-  async call(topic, payload, run, { jobId, fields, ...options } = {}) {
+  async call(topic, payload, run, { jobId, fields: given, ...options } = {}) {
+    const fields = { ...evaluateFields(topic, payload, given), background: backgroundOf(this.#url, given) };
+    // As in Python, null turns the framework's default off, and leaves what `conversation` says.
+    for (const name of ["session", "on_behalf_of"]) if ((fields[name] ?? null) === null) delete fields[name];
     const offer = this.#findLookup(topic, options.lookup) && { can_look_up: true };
     const runJob = (id) => this.#runLifecycle(id, { ...fields, ...offer, topic, payload, job_id: id }, run, options);
-    const { correlation_id, session } = { ...conversations.getStore(), ...fields };
+    const stated = { ...conversations.getStore(), ...fields };
+    const { correlation_id, session, background } = stated;
     if (jobId || !correlation_id) return runJob(jobId || crypto.randomUUID());
     // In a conversation, the agent API says whether this call joins an identical one.
-    const terms = Object.fromEntries(CALL_TERMS.map((name) => [name, fields?.[name]]));
+    const terms = Object.fromEntries(CALL_TERMS.map((name) => [name, stated[name]]));
+    if (background?.user) terms.background = { user: background.user };
     const call = { ...terms, topic, payload: described(payload ?? {}, []), correlation_id, session: { ...session, request: undefined } };
     const findAndRun = async () => runJob((await this.#send("POST", "/v1/calls", call, options)).job_id);
     // After `id_reused`, the caller of the job that was found has cancelled it just now.
@@ -172,7 +178,9 @@ export class Client {
     }
     const permittedHere = status.state === "permitted";
     if (permittedHere) {
-      own.outcome = await outcomeOf(run, status, own.submission, enforces, signal);
+      const user = own.submission?.on_behalf_of ?? conversations.getStore()?.on_behalf_of ?? getBackground()?.user;
+      const inner = { ...getBackground(), user, parent: status.as_parent, parentUrl: this.#url };
+      own.outcome = await enclose(inner, () => outcomeOf(run, status, own.submission, enforces, signal));
       status = answer = await this.#report(jobId, own.outcome);
     }
     try {

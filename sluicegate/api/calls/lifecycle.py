@@ -239,7 +239,7 @@ class Calls:
 
     def note_delivered(self, job: TrackedJob) -> None:
         """Note that a caller is being told how a job has ended, so that the next identical call is a new job."""
-        if job.state in ("succeeded", "failed", "unknown") and not self._is_delivered(job):
+        if job.state in ("succeeded", "failed", "interrupted", "unknown") and not self._is_delivered(job):
             self._report_delivery(job, is_delivered=True)
 
     def _report_delivery(self, job: TrackedJob, *, is_delivered: bool) -> None:

@@ -381,12 +381,12 @@ class AgentJobs:
 
         The caller must then call `take_permission` with the same ``claim``. Options as in `Agent.submit`.
         With the option ``is_reserved``, the caller may repeat a job with this id, but not create one. The options
-        ``terms_hash``, ``conversation_id`` and ``can_look_up`` are as in `Intent`, and ``user`` is its `EndUser`.
-        Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
+        ``terms_hash``, ``conversation_id``, ``can_look_up`` and ``is_request_untrusted`` are as in `Intent`, and
+        ``user`` is its `EndUser`. Raises BadInput, BadPayload, RecordTooLarge, or Declined with the gate's code.
         """
         is_reserved = options.pop("is_reserved", False)
         terms_hash, conversation_id = options.pop("terms_hash", None), options.pop("conversation_id", None)
-        can_look_up = options.pop("can_look_up", False)
+        can_look_up, is_untrusted = options.pop("can_look_up", False), options.pop("is_request_untrusted", False)
         user: EndUser = options.pop("user")
         options |= {
             "on_behalf_of": user.id,
@@ -397,7 +397,7 @@ class AgentJobs:
         intent = await self.run_in_thread(
             build_intent, *agent_args, topic, payload, job_id=job_id, now_ms=wall_clock.now_ms(), **options
         )
-        intent.user_source, intent.can_look_up = user.source, can_look_up
+        intent.user_source, intent.can_look_up, intent.is_request_untrusted = user.source, can_look_up, is_untrusted
 
         def is_accepted(job: TrackedJob) -> bool:
             return job.job_hash == intent.job_hash and job.user == user

@@ -95,7 +95,7 @@ def build_intent(
     ask = Ask(reason=ask) if isinstance(ask, str) else ask
     if ask is not None and ask.reason:
         # The agent's reason goes into the encrypted context. The `reason` of a request comes only from policy.
-        context = {"asks": ask.reason} if context is None else {"asks": ask.reason, "context": context}
+        context = add_notes({"asks": ask.reason}, context)
         ask = msgspec.structs.replace(ask, reason="")
     content = _encode_payload(payload, payload_bytes_max)
     context_json = None if context is None else _encode_context(context)
@@ -133,6 +133,19 @@ def build_intent(
         session_id, session_json = f"{job_id}#session", msgspec.json.encode(fit_session(session))
         intent.session = keyring.seal(session_json, signer.salt(session_id), key_id, session_id)
     return msgspec.structs.replace(intent, payload=sealed_payload, context=sealed_context)
+
+
+def add_notes(notes: dict[str, Any], context: Any) -> Any:
+    """Return a context with our own notes. The agent's part moves to the key `context`, so that it cannot replace one.
+
+    Its keys `reason` and `agents` stay at the top, where a reviewer's trace reads them.
+    """
+    if not notes:
+        return context
+    if isinstance(context, dict) and (shown := {key: context[key] for key in ("reason", "agents") if key in context}):
+        notes = notes | shown
+        context = {key: value for key, value in context.items() if key not in shown} or None
+    return notes if context is None else notes | {"context": context}
 
 
 def _encode_payload(payload: Any, payload_bytes_max: int) -> bytes:

@@ -109,7 +109,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         job_id: The id of the job.
         outcome: `succeeded`, `failed`, `denied`, `expired` (nobody approved it in time), `withdrawn`, `lapsed` (no
-            worker started it in time) or `unknown` (its worker disappeared).
+            worker started it in time), `unknown` (its worker disappeared) or `interrupted` (the agent ran it itself,
+            and paused or cancelled it).
         value: The JSON that the handler returned, after review; None if it did not run.
         reason: Why it ended as it did, for people.
         by: Who or what decided it.
@@ -459,7 +460,7 @@ class JobFold:
             reason = f"the output was not released: {result.reason or 'quarantined'}"
         return Outcome(
             job_id=self.handle.job_id,
-            outcome="succeeded" if result.succeeded else "failed",
+            outcome=result.outcome,
             value=value,
             reason=reason,
             by=result.worker_id,

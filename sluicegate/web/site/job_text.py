@@ -26,6 +26,7 @@ OUTCOMES: Final = {
     "queued": N_("In progress"),
     "succeeded": N_("Succeeded"),
     "failed": N_("Failed"),
+    "interrupted": N_("Interrupted"),
     "denied": N_("Denied"),
     "expired": N_("Expired"),
     "withdrawn": N_("Withdrawn"),

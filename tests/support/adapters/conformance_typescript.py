@@ -30,7 +30,8 @@ def make_project(folder: Path) -> None:
     subprocess.run(install, cwd=folder, check=True, timeout=120)
     for name in ("ai", "zod"):
         (folder / "node_modules" / name).symlink_to(NODE_MODULES / name)
-    for name in ("yours.ts", "agent.js", "conformance.js", "delegation.js", "lifecycle.js", "lookups.js"):
+    programs = ("agent.js", "background.js", "conformance.js", "delegation.js", "lifecycle.js", "lookups.js")
+    for name in ("yours.ts", *programs):
         shutil.copy(ROOT / "tests" / "node" / name, folder)
     options = {"strict": True, "module": "nodenext", "target": "es2022", "skipLibCheck": True}
     (folder / "tsconfig.json").write_text(json.dumps({"compilerOptions": options}))

@@ -1,0 +1,48 @@
+"""Turn the `background` of a submission into parts of its intent. Pure.
+
+An adapter sends the background by default, so nothing in it may make a call fail: what is too long is cut, and what the
+application has said itself wins.
+
+    >>> add_to_context({"reason": "Ours", "ticket": 7}, Background(reason="The model's", agents=["lead", "clerk"]))
+    {'reason': 'Ours', 'agents': ['lead', 'clerk'], 'ticket': 7}
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Final
+
+from sluicegate.api.models import PARENTS_MAX, Background
+from sluicegate.clients.jobs.intents import CONTEXT_BYTES_MAX
+from sluicegate.files.names import ID
+from sluicegate.schemas.strict_json import to_json_bytes
+
+REASON_CHARS_MAX: Final = 2_000
+AGENTS_MAX: Final = 32
+NAME_CHARS_MAX: Final = 100
+_ADDED_BYTES_MAX: Final = 32_768
+"""More than the JSON of the longest reason and names."""
+
+
+def add_to_context(context: Any, background: Background) -> Any:
+    """Return a job's context with `reason` and `agents`. A context that is no object moves to the key `context`."""
+    reason = background.reason
+    if len(reason) > REASON_CHARS_MAX:
+        reason = reason[: REASON_CHARS_MAX - 1] + "…"
+    agents = [name[:NAME_CHARS_MAX] for name in background.agents[:AGENTS_MAX]]
+    added = {name: value for name, value in (("reason", reason), ("agents", agents)) if value}
+    if not added:
+        return context
+    if context is None:
+        return added
+    if len(to_json_bytes(context)) > CONTEXT_BYTES_MAX - _ADDED_BYTES_MAX:
+        return context
+    return added | (context if isinstance(context, dict) else {"context": context})
+
+
+def add_to_parents(parents: list[str], background: Background) -> list[str]:
+    """Return a job's parents with the job within which it was called, unless an intent could not carry that."""
+    parent = background.parent
+    if parent in parents or len(parents) >= PARENTS_MAX or not re.fullmatch(ID, parent):
+        return parents
+    return [*parents, parent]
