@@ -95,7 +95,7 @@ class CaseOptions(TypedDict, total=False):
     session: Mapping[str, str | None] | None
 
 
-class JobOptions(CaseOptions, total=False):
+class JobOptions(CaseOptions, TypedDict, total=False):
     """What an agent may say about a job besides topic and payload: `CaseOptions`, and these fields of `POST /v1/jobs`.
 
     Attributes:
