@@ -131,6 +131,10 @@ def test_langchain_sends_the_whole_case(case: Case, has_own_gate: bool) -> None:
     request = case.site.request(case.order)
     assert summarize(request) == (MESSAGE, "mia", CONTEXT, 0.8)
     assert case.list_parent_outcomes(request) == ["interrupted"]
+    (delegation,) = until(
+        lambda: [one for one in case.site.ken.trace(request.request_id).calls if one.state == "interrupted"]
+    )
+    assert (delegation.user_request, json.loads(delegation.arguments or "")) == (MESSAGE, {"task": TASK})
     case.site.approve(case.order)
     assert agent.invoke(gate.resume(parked), {"configurable": thread})["messages"][-1].text == "paid"
 

@@ -46,7 +46,7 @@ def to_files(documents: Json) -> dict[str, str]:
     return {f"{name}.yaml": json.dumps({"rules": one} if isinstance(one, list) else one) for name, one in whole.items()}
 
 
-def _add_keys(documents: Json) -> dict[str, str]:
+def add_keys(documents: Json) -> dict[str, str]:
     bundle = bundle_for_tests(tuple(sorted(to_files(documents).items())), ("deployer", "other"), ())
     return {name: json.dumps(document) for name, document in bundle.documents.items()}
 
@@ -55,7 +55,7 @@ class FinanceWorld(World):
     """A world at the time ``now``, whose policy is `to_files` of these documents."""
 
     def __init__(self, now: str = THURSDAY, **documents: Any) -> None:
-        super().__init__(_add_keys(documents))
+        super().__init__(add_keys(documents))
         self.documents = documents
         self.jobs: list[str] = []
         self.log.advance(int(datetime.fromisoformat(now).timestamp() * 1000) - self.log.clock_ms)
@@ -63,7 +63,7 @@ class FinanceWorld(World):
     def change(self, **documents: Any) -> None:
         """Publish the policy with these documents replaced, and let the desk notice."""
         self.documents = self.documents | documents
-        self.activate(_add_keys(self.documents))
+        self.activate(add_keys(self.documents))
         self.advance_ms(2_000)
 
     def rename(self, old: str, new: str) -> None:
