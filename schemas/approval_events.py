@@ -14,6 +14,7 @@ from typing import Annotated
 
 import msgspec
 
+from sluicegate.schemas.ids import BY_DEVELOPER
 from sluicegate.schemas.records import (
     WORDING,
     AgentId,
@@ -82,6 +83,7 @@ Origin = Annotated[str, "the application that asked and gets the resolution"]
 ShownWhole = Annotated[bool, "true: the reviewer was given all texts before; false: that failed; null: no record"]
 ViewId = Annotated[str, "id of the view"]
 IsUnreliable = Annotated[bool, "whether only people who miss too many probes approved it, so that it is no evidence"]
+IsOwnWork = Annotated[bool, "whether a developer confirms their own agent's work, which is no independent approval"]
 Ticket = Annotated[str, "id of the ticket in which the person decided"]
 
 
@@ -142,6 +144,7 @@ class ApprovalRequest(Event, kw_only=True):
     is_session_trusted: Annotated[bool, "whether the action's `request_from` trusts the request in `session`"] = False
     level: Level | None = None
     excluded: Annotated[list[str], "other people who may not decide it"] = []
+    confirmer: Annotated[str | None, "in `sluicegate dev`: the developer, who may confirm this own job"] = None
     claimed_people: Annotated[list[str], "those who may not decide it only because of what its agent claims"] = []
     earlier_agents: EarlierAgents = []
     unlocks: Unlocks = []
@@ -213,6 +216,7 @@ class Verdict(Event, kw_only=True):
     batch_id: BatchId | None = None
     permit: Annotated[Permit | None, "what the approval permits for later jobs, within the request's limits"] = None
     in_chat: InChat = False
+    is_own_work: IsOwnWork = False
     ticket: Ticket | None = None
     edited_sha256: EditedSha256 | None = None
 
@@ -288,12 +292,18 @@ class VerdictAccepted(Journal, kw_only=True):
     shown_whole: ShownWhole | None = None
     batch_id: BatchId | None = None
     in_chat: InChat = False
+    is_own_work: IsOwnWork = False
     ticket_system: Annotated[str | None, "the enrolled ticket system that reported it, from the signature"] = None
     ticket: Ticket | None = None
     still_needed: Annotated[list[str], "rules that need more people to agree"] = []
     dropped_approvers: Annotated[
         list[str], "people whose earlier approval no longer counts, because their key was removed or replaced"
     ] = []
+
+    @property
+    def decider(self) -> str:
+        """The name under which `Resolved` records this verdict's reviewer."""
+        return BY_DEVELOPER + self.approver_id if self.is_own_work else self.approver_id
 
 
 class ViewAccepted(Journal, kw_only=True):

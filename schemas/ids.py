@@ -57,8 +57,10 @@ BY_POLICY: Final = "policy:"
 """Prefix of the approver's name if a rule approved because nobody answered in time: `policy:layer/rule`."""
 BY_MODEL: Final = "model:"
 """Prefix of the approver's name if a model approved: `model:screener`. No person's id has a colon."""
-NOT_A_PERSON: Final = (BY_POLICY, BY_MODEL)
-"""The prefixes of all approvers that are not people."""
+BY_DEVELOPER: Final = "developer:"
+"""Prefix of the approver's name if a developer confirmed their own agent's job in `sluicegate dev`: `developer:ann`."""
+NOT_A_PERSON: Final = (BY_POLICY, BY_MODEL, BY_DEVELOPER)
+"""The prefixes of all approvers whose yes is not the approval of an independent person."""
 BY_PROBE: Final = "probe:ended"
 """`Resolved.by` of every probe, whoever has decided it."""
 

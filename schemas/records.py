@@ -95,7 +95,9 @@ Asked = Annotated[
     "who is asked; `model` if a model is asked first, and people decide what it may not or does not approve",
 ]
 BasisKind = Annotated[
-    Literal["policy", "observe", "permit", "user_permit", "user", "model", "timeout", "reviewers", "emergency"],
+    Literal[
+        "policy", "observe", "permit", "user_permit", "user", "model", "timeout", "reviewers", "emergency", "developer"
+    ],
     "what lets a job run; only `reviewers` means that people approved this very job",
 ]
 PermitAction = Annotated[Literal["give", "revoke"], "what a reviewer does with a permit"]

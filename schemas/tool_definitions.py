@@ -19,6 +19,9 @@ from typing import Any, Final
 
 KEYS: Final = ("title", "description", "annotations", "inputSchema", "outputSchema")
 """The fields of a tool that a model reads, and that `sluicegate policy draft` bases its guesses on."""
+NEW_TOOL_KEY: Final = "new_tool"
+"""The key in a job's context under which the agent API keeps the definition of a tool that the policy lacks."""
+NEW_TOOL_BYTES_MAX: Final = 16_384
 CHANGES_MAX: Final = 20
 SHOWN_CHARS_MAX: Final = 400
 

@@ -39,6 +39,8 @@ PREFIX: Final = "SLUICEGATE_"
 TENANT_CHARS_MAX: Final = 20
 """The name of a changelog topic repeats the tenant for each input, and Kafka allows 249 characters."""
 CONTENT_DAYS_MIN: Final = 7
+DEVELOPER_FILE: Final = "dev/developer"
+"""The file in the run folder that marks a tenant of `sluicegate dev`."""
 PARKED_FOR_EACH_JOB: Final = 4
 """How many worker messages output review can buffer for each open job.
 
@@ -476,7 +478,15 @@ class Settings(BaseSettings):
         values = {
             name: getattr(self, name) for name in StepSettings.__struct_fields__ if name in type(self).model_fields
         }
-        return StepSettings(**values, parked_max=PARKED_FOR_EACH_JOB * self.in_flight_max)
+        parked_max = PARKED_FOR_EACH_JOB * self.in_flight_max
+        return StepSettings(**values, parked_max=parked_max, developer=self.read_developer())
+
+    def read_developer(self) -> str:
+        """Return the person for whom `sluicegate dev` has created this tenant; empty for any other tenant."""
+        try:
+            return (self.run_dir / DEVELOPER_FILE).read_text().strip()
+        except (FileNotFoundError, NotADirectoryError):
+            return ""
 
 
 def _check_variable_names() -> None:

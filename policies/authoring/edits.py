@@ -23,6 +23,7 @@ import msgspec
 import yaml
 
 from sluicegate.files.reading import read_source
+from sluicegate.policies.snapshot.single_file import find_written_file
 from sluicegate.schemas.errors import BadInput
 
 _PLAIN_KEY: Final = re.compile(r"[a-z_][a-z0-9_]+")
@@ -67,7 +68,8 @@ def edit_documents(documents: Mapping[str, Any], edits: Iterable[Edit]) -> dict[
 def edit_texts(texts: Mapping[str, str], edits: Iterable[Edit]) -> dict[str, str]:
     """Apply the edits to texts by file name. Raises BadInput if an edit cannot be made without changing more."""
     edited = dict(texts)
-    for edit in edits:
+    for given in edits:
+        edit = msgspec.structs.replace(given, file=find_written_file(edited, given.file))
         if edit.file not in edited and edit.kind == "append":
             edited[edit.file] = _format_new_file(edit)
             continue
@@ -166,15 +168,25 @@ def _remove_item(text: str, sequence: yaml.SequenceNode, value: str) -> str:
     return "".join(lines)
 
 
-def append_to_yaml_list(text: str, name: str, block: str, file: PurePath) -> str:
-    """Append ``block`` to the YAML list ``name``, above trailing comments; return the new text. Raises BadInput."""
+def append_to_yaml_list(text: str, name: str, block: str, file: PurePath, *, before: int | None = None) -> str:
+    """Append ``block`` to the YAML list ``name``, above trailing comments; return the new text. Raises BadInput.
+
+    With ``before``, the block goes above the item with that index, and above that item's comment.
+    """
     sequence = _find_node(text, [name])
     if not isinstance(sequence, yaml.SequenceNode) or (sequence.flow_style and sequence.value):
         raise BadInput(f"the list `{name}` of `{file}` is not written as lines with dashes; add to it by hand")
     if not sequence.value:  # `agents: []`
-        before, after = text[: sequence.start_mark.index], text[sequence.end_mark.index :]
-        return f"{before.rstrip()}\n{textwrap.indent(block, '  ')}{after.lstrip(chr(10))}"
-    return _append_block(text, sequence, block)
+        head, tail = text[: sequence.start_mark.index], text[sequence.end_mark.index :]
+        comment, _, rest = tail.partition("\n")
+        return f"{head.rstrip()}{comment}\n{textwrap.indent(block, '  ')}{rest}"
+    if before is None:
+        return _append_block(text, sequence, block)
+    lines, row = text.splitlines(keepends=True), sequence.value[before].start_mark.line
+    while lines[row - 1].strip().startswith("#") or lines[row - 1].strip() == "-":
+        row -= 1
+    lines.insert(row, textwrap.indent(block, " " * sequence.start_mark.column))
+    return "".join(lines)
 
 
 def _append_block(text: str, sequence: yaml.SequenceNode, block: str) -> str:

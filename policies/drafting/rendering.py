@@ -18,6 +18,7 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -45,6 +46,8 @@ _REASONS_BY_TAGS: Final = (
     ("clean_up", "It deletes files"),
 )
 """The reason to show if a call waits because of its arguments. The first of these tags that the call has applies."""
+_PERMIT: Final = "    permit: { uses_max: 100, lasts_sec: 604800 }\n"
+"""This permit covers only the same call or the same targets. `any_arguments: true` would cover the whole tool."""
 _AGENTS_SHELL: Final = "job.coding.bash"
 _ASK_ONCE: Final = "with `true`, a yes covers the same program, tool, folder or host for its conversation"
 _LIMITS_OF_READING: Final = """\
@@ -69,13 +72,36 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
     """Render the tool as an entry of `actions.yaml`. ``schema`` is one that a policy accepts, or empty."""
     claims = ", ".join(f"{name} {json.dumps(value)}" for name, value in get_hints(guess.tool).items())
     lines = [f"# The server claims: {claims or 'nothing'}."] if guess.tool else []
-    lines.append(f'- topics: ["{guess.topic}"]')
+    lines += _list_action_lines(guess, "server")
+    if not guess.can_run and not guess.may_be_remembered and guess.effect != "delete":
+        lines.append("  ask_once: false  # each call asks, because the gate cannot tell what it runs")
+    if guess.tool and not is_result_tool(guess.tool["name"]):
+        lines.append(f"  tool_definition: {json.dumps(definition_text(guess.tool))}")
+    if schema:
+        lines.append(f"  payload_schema: {json.dumps(schema)}")
+    return "\n".join(lines) + "\n"
+
+
+def render_own_action(guess: Guess) -> str:
+    """Render a tool in the agent's own code as an entry of `actions`."""
+    return "\n".join([*_list_action_lines(guess, "agent"), "  run_by: agent"]) + "\n"
+
+
+def render_own_rule(guess: Guess) -> str:
+    """Render the rule for a tool in the agent's own code, as an entry of `rules`."""
+    rule_id = guess.topic.removeprefix("job.")[-90:].lstrip("._-")
+    return textwrap.dedent(_render_rule(guess, rule_id, ""))[:-1]
+
+
+def _list_action_lines(guess: Guess, speaker: str) -> list[str]:
+    """Return the lines of an action that say what a tool does. ``speaker`` is who has described the tool."""
+    lines = [f'- topics: ["{guess.topic}"]']
     description, name = guess.tool.get("description"), guess.tool.get("name", "")
     if not name.isascii():  # its topic does not show which tool this is
         description = f"{name}: {description}" if description else name
     if isinstance(description, str) and description.strip():
         printable = "".join(char for char in " ".join(description.split()) if char.isprintable()).replace('"', "'")
-        quoted = f'The server says: "{printable[:QUOTED_CHARS_MAX]}{"..." * (len(printable) > QUOTED_CHARS_MAX)}"'
+        quoted = f'The {speaker} says: "{printable[:QUOTED_CHARS_MAX]}{"..." * (len(printable) > QUOTED_CHARS_MAX)}"'
         lines.append(f"  description: {json.dumps(quoted, ensure_ascii=False)}")
     if guess.tags:
         lines.append(f"  risk_tags: [{', '.join(guess.tags)}]")
@@ -90,15 +116,9 @@ def render_action(guess: Guess, schema: Mapping[str, Any]) -> str:
         lines.append("  request_from: []  # a page that the user names could ask for data, so only the list counts")
     if can_fail_by_input(guess):
         lines.append("  failures_count: false  # a red test or a missing file is no error of the agent")
-    if not guess.can_run and not guess.may_be_remembered and guess.effect != "delete":
-        lines.append("  ask_once: false  # each call asks, because the gate cannot tell what it runs")
     if guess.effect == "delete":
         lines.append("  reversible: false")
-    if guess.tool and not is_result_tool(guess.tool["name"]):
-        lines.append(f"  tool_definition: {json.dumps(definition_text(guess.tool))}")
-    if schema:
-        lines.append(f"  payload_schema: {json.dumps(schema)}")
-    return "\n".join(lines) + "\n"
+    return lines
 
 
 def _format_flow(value: Any) -> str:
@@ -170,20 +190,19 @@ files:
 """
 
 
-def _render_rule(guess: Guess, number: int, confirming: str) -> str:
+def _render_rule(guess: Guess, rule_id: str, if_held: str) -> str:
+    """Render a tool's rule. ``if_held`` are further lines for a rule that requires approval."""
     match: dict[str, Any] = {"topics": [guess.topic]}
     if guess.allowed_tags is not None:
         match["risk_tags_only"] = guess.allowed_tags
     for name, values in guess.allowed_values.items():
         match[_to_fact_name(name)] = {"every": {"one_of": values}} if values else {"absent": True}
-    # This permit covers only the same call or the same targets. `any_arguments: true` would cover the whole tool.
-    permit = "    permit: { uses_max: 100, lasts_sec: 604800 }\n" * guess.may_be_remembered
     return f"""\
-  - id: "{_make_rule_id(guess.topic, number)}"
+  - id: "{rule_id}"
     match: {_format_flow(match)}
     decision: {"allow" if guess.can_run else "require_approval"}
     reason: "{guess.reason}"
-{"" if guess.can_run else confirming + permit}
+{"" if guess.can_run else if_held}
 """
 
 
@@ -237,7 +256,10 @@ def render_rules(
     """
     confirming = "    user_confirms: also_high_risk\n" * is_alone
     ordered = sorted(guessed, key=lambda guess: not guess.can_run)
-    rules = "".join(_render_rule(guess, number, confirming) for number, guess in enumerate(ordered))
+    rules = "".join(
+        _render_rule(guess, _make_rule_id(guess.topic, number), confirming + _PERMIT * guess.may_be_remembered)
+        for number, guess in enumerate(ordered)
+    )
     has_shell = any(kind == "shell" for guess in guessed for kind in guess.effects.values())
     observing = f"""\
 # `observe` only records what these rules would do. `sluicegate policy impact` counts that, and

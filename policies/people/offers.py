@@ -64,6 +64,8 @@ class RequestParties(Protocol):
     def excluded(self) -> Sequence[str]: ...
     @property
     def approved_by(self) -> Sequence[str]: ...
+    @property
+    def confirmer(self) -> str | None: ...
 
 
 class Offer(RequestParties, Protocol):
@@ -133,8 +135,9 @@ def is_eligible_or_deputy(
 
 
 def list_parties(request: RequestParties) -> tuple[str | None, ...]:
-    """Return the names of the people who are involved in a request."""
-    return (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
+    """Return the names of the people who are involved in a request, except for a developer who may confirm it."""
+    parties = (request.agent_owner, request.on_behalf_of, *request.excluded, *request.approved_by)
+    return parties if request.confirmer is None else tuple(name for name in parties if name != request.confirmer)
 
 
 def is_barred(request: RequestParties, person: str) -> bool:
@@ -225,6 +228,6 @@ def list_claimable(
 def _make_cache_key(offer: Offer) -> Hashable:
     """Return a cache key of everything that `can_decide` reads from a request without votes."""
     base_key = offer.agent_owner, offer.on_behalf_of, tuple(offer.queues), offer.has_known_queue, tuple(offer.rules)
-    if offer.excluded or offer.approved_by or offer.thresholds:
-        return base_key, (*offer.excluded, *offer.approved_by), msgpack.encode(offer.thresholds)
+    if offer.excluded or offer.approved_by or offer.thresholds or offer.confirmer:
+        return base_key, list_parties(offer), msgpack.encode(offer.thresholds)
     return base_key

@@ -9,7 +9,7 @@
     >>> policy = compile_bundle(parse_bundle({"refunds.yaml": refunds}))
     >>> judgement = policy.judge(Subject("job.refund", (), "support-bot", facts={"amount_usd": 500}))
     >>> judgement.decision, judgement.reason
-    ('REQUIRE_APPROVAL', 'rule large')
+    ('REQUIRE_APPROVAL', 'The policy asks a person about job.refund when amount_usd above 100')
 
 `CompiledPolicy.judge` works in three steps:
 

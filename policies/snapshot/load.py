@@ -32,7 +32,7 @@ import rfc8785
 from pydantic import BaseModel
 
 from sluicegate.files.faults import Fault
-from sluicegate.files.reading import decode_utf8, read_source
+from sluicegate.files.reading import decode_utf8
 from sluicegate.files.source import DOCUMENT_CHARS_MAX, Json, Source, to_source
 from sluicegate.policies.calls.checks import check_calls
 from sluicegate.policies.documents import models as docs
@@ -58,6 +58,7 @@ from sluicegate.policies.snapshot.agent_parts import (
 from sluicegate.policies.snapshot.ineffective_keys import check_ineffective_keys
 from sluicegate.policies.snapshot.references import check_references
 from sluicegate.policies.snapshot.semantics import Vocabulary, check_semantics, collect_constraint_types
+from sluicegate.policies.snapshot.single_file import read_documents
 from sluicegate.policies.snapshot.unknown_names import check_unknown_names
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.snapshot_parts import SNAPSHOT_DIGITS, Manifest, Parts, compute_digest, read_manifest
@@ -167,7 +168,7 @@ def _read_bytes(path: Path) -> bytes:
 
 def parse_bundle(files: Mapping[str, str]) -> Bundle:
     """Parse and validate texts, keyed by file name. Raises PolicyFaults with all faults of all files."""
-    return _build_bundle([read_source(name, files[name]) for name in sorted(files)])
+    return _build_bundle(read_documents(files))
 
 
 def parse_documents(documents: Mapping[str, Any]) -> Bundle:

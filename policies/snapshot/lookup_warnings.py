@@ -24,6 +24,7 @@ from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.parsing.patterns import can_overlap
 from sluicegate.policies.rules.facts import SUMMABLE_FACTS, split_key
 from sluicegate.policies.snapshot.load import Bundle
+from sluicegate.policies.snapshot.single_file import find_written_file
 from sluicegate.schemas.paths import compile_path
 
 _TITLE_FIELD: Final = re.compile(r"\{([^{}]+)\}")
@@ -35,7 +36,7 @@ _Warning = tuple[_Path, str, str]
 def find_lookup_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fault]:
     """Return the warnings about a valid bundle's lookups and outbound text. ``texts`` are its files by name."""
     actions = bundle.actions.actions
-    files = {get_file_stem(file): file for file in texts}
+    files = {get_file_stem(file): file for file in bundle.documents}
     by_file: dict[str, list[_Warning]] = {}
     if actions:
         by_file[files["actions"]] = [
@@ -51,7 +52,8 @@ def find_lookup_warnings(bundle: Bundle, texts: Mapping[str, str]) -> list[Fault
     faults: list[Fault] = []
     for file, warnings in by_file.items():
         if warnings:
-            source = read_source(file, texts[file])
+            written_in = find_written_file(texts, file)
+            source = read_source(written_in, texts[written_in])
             for path, message, fix in warnings:
                 source.add_fault(path, message, fix, at_key=True, severity="warning")
             faults += source.faults

@@ -42,7 +42,7 @@ from sluicegate.schemas.events import (
     Resolution,
     TimerRequest,
 )
-from sluicegate.schemas.ids import AGENT_POOL, BY_POLICY, NOT_A_PERSON, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, BY_DEVELOPER, BY_POLICY, NOT_A_PERSON, derive_id
 from sluicegate.schemas.key_ids import to_job_key_id
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.schemas.records import Reading
@@ -661,8 +661,14 @@ def get_decider(event: Resolution) -> str | None:
     return None if approver_id.startswith(NOT_A_PERSON) else f"person/{approver_id}"
 
 
+def get_confirmer(event: Resolution) -> str | None:
+    """Return `developer:NAME` if a developer has confirmed their own agent's work, and otherwise None."""
+    approver_id = event.verdicts[-1].approver_id if event.verdicts else ""
+    return approver_id if approver_id.startswith(BY_DEVELOPER) else None
+
+
 def get_approvers(event: Resolution) -> list[str]:
-    """Return the people who approved a request, without approvals on timeout or by a model."""
+    """Return the people who approved a request, without a timeout, a model or a developer's confirmation."""
     approver_ids = [verdict.approver_id for verdict in event.verdicts if verdict.verdict == "approve"]
     return [approver for approver in approver_ids if not approver.startswith(NOT_A_PERSON)]
 

@@ -6,7 +6,7 @@ addressed to the processor and the key that asked.
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from sluicegate.processors.base.chains import NO_CHAIN, Chain, find_barred_people
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
@@ -14,25 +14,31 @@ from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
 from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 
+CONFIRMABLE_KINDS: Final = ("intent", "output")
+"""What a developer can confirm. The other kinds of request judge finished work, which needs an independent person."""
+
 
 def build_request(
     ctx: StepContext[ProcessorState], timeout_sec: int, chain: Chain = NO_CHAIN, **fields: Any
 ) -> ApprovalRequest:
     """Build an approval request whose resolution returns to the current key. ``fields`` are its remaining fields."""
     policy = ctx.control.policy
-    if policy.get_action(fields["topic"]).pool == AGENT_POOL:
+    if is_run_by_agent := policy.get_action(fields["topic"]).pool == AGENT_POOL:
         fields["facts"] = [*fields.get("facts", ()), RUN_BY_AGENT]
     barred, user = find_barred_people(policy, chain.ancestors), fields.get("on_behalf_of")
     is_certain = {**barred}
     if user:
         is_certain[user] = barred.get(user) or fields.get("user_source", "agent") != "agent"
+    owner, developer = ctx.control.get_agent_owner(fields["agent_id"]), ctx.control.settings.developer
+    may_confirm = is_run_by_agent and fields["kind"] in CONFIRMABLE_KINDS and developer in (owner, *is_certain)
     return ApprovalRequest(
         origin=ctx.processor.name,
         reply_key=ctx.key,
         tenant=ctx.control.tenant,
         desk=DEFAULT_DESK,
         category=policy.get_action(fields["topic"]).category,
-        agent_owner=ctx.control.get_agent_owner(fields["agent_id"]),
+        agent_owner=owner,
+        confirmer=developer if developer and may_confirm else None,
         policy_snapshot=policy.snapshot_name,
         policy_digest=policy.snapshot_digest,
         created_at_ms=ctx.at_ms,

@@ -15,7 +15,7 @@ from typing import Final
 
 from sluicegate.processors.clickhouse.job_table import WAITING_TABLES, unpack
 from sluicegate.processors.clickhouse.tables import JOB_STATES
-from sluicegate.schemas.ids import AGENT_POOL, BY_MODEL, BY_POLICY
+from sluicegate.schemas.ids import AGENT_POOL, NOT_A_PERSON
 from sluicegate.text.fact_sources import ORIGINS
 
 _ANSWERS: Final = " UNION ALL ".join(
@@ -50,7 +50,7 @@ SELECT
     toDecimal128OrNull({_choose_field("amount_usd")}, 6) AS amount_usd,
     arraySort(CAST(reference_ids, 'Array(String)')) AS `references`,
     arraySort(arrayFilter(
-        who -> NOT startsWith(who, '{BY_POLICY}') AND NOT startsWith(who, '{BY_MODEL}'),
+        who -> NOT arrayExists(prefix -> startsWith(who, prefix), {list(NOT_A_PERSON)}),
         CAST(approved_by, 'Array(String)')
     )) AS approvers,
     transform(deciding, ['reviewers', 'user_permit'], ['people', 'user'], deciding) AS allowed_by,
@@ -84,7 +84,8 @@ SELECT
     v.job_id AS job_id, q.agent_id AS agent_id, q.agent_owner AS agent_owner, toString(q.kind) AS kind,
     if(s.outcome = '', 'open', s.outcome) AS request_outcome, v.choice AS choice, v.edited AS edited,
     v.acting_for AS acting_for, v.ticket_system AS ticket_system, v.ticket AS ticket, v.shown_whole AS shown_whole,
-    q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id
+    q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id,
+    v.is_own_work AS is_own_work
 FROM {db}.verdict_accepted AS v
 LEFT ANY JOIN (
     SELECT request_id, job_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests

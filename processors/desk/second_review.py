@@ -77,6 +77,7 @@ def draw_after_grant(
         kind="second_review",
         queue=entry.queue,
         excluded=sorted({*request.excluded, *get_voters(entry)}),
+        confirmer=None,
         thresholds=[],
         on_timeout=None,
         editable=[],

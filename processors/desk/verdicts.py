@@ -44,7 +44,7 @@ from sluicegate.processors.desk.state import (
 from sluicegate.processors.desk.tickets import find_ticket_system
 from sluicegate.processors.desk.verdict_checks import check_verdict, find_missing_evidence
 from sluicegate.schemas.events import ApprovalRequest, DutyChanged, Verdict, VerdictAccepted, VerdictRef
-from sluicegate.schemas.ids import BY_FAILSAFE
+from sluicegate.schemas.ids import BY_DEVELOPER, BY_FAILSAFE
 
 CLAIM_SLOTS_MAX: Final = 20
 """How many people may hold one request at the same time."""
@@ -129,6 +129,7 @@ def _resolve_verdict_voter(
         )
     return (
         check_capacity(ctx, request.request_id, entry, person, duty, count_claim_slots(ctx, entry, request))
+        or _check_own_work(ctx, verdict, entry, request, voter, person)
         or _check_needed(ctx, entry, request, voter)
         or _check_batch(verdict, request, duty)
         or _check_sole_editor(ctx, verdict, entry, request, voter, person)
@@ -137,6 +138,29 @@ def _resolve_verdict_voter(
         or _check_constraints_merge(ctx, verdict, entry, request)
         or voter
     )
+
+
+def _check_own_work(
+    ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter, person: str
+) -> Fault | None:
+    """Check a developer's yes to their own agent's job. It must say what it is, and it counts only by itself."""
+    if person != request.confirmer:
+        return None
+    if person != ctx.control.settings.developer:
+        return "own_agent", "this is your own job, and `sluicegate dev` has ended; another person must decide"
+    if not verdict.is_own_work or verdict.in_chat or verdict.ticket is not None:
+        return "own_agent", "this is your own job; confirm it in the web UI, or let another person decide"
+    if verdict.permit is not None:
+        return "beyond_permit", "your confirmation cannot permit later jobs; add a rule to the policy instead"
+    needs_second_review = is_high_risk(request) and desk_second.get_rate(ctx, entry, request, person) > 0
+    if needs_second_review or not _decides_alone(ctx, entry, request, voter):
+        return "own_agent", "this is your own job, and the policy asks more than one person; other people must decide"
+    return None
+
+
+def _decides_alone(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, voter: Voter) -> bool:
+    own_approval = CountedVerdict(voter.member, "approve")
+    return not entry.votes and not build_thresholds(ctx, entry, request).count_missing([own_approval])
 
 
 def _check_needed(ctx: DeskContext, entry: RequestEntry, request: ApprovalRequest, voter: Voter) -> Fault | None:
@@ -177,9 +201,7 @@ def _check_sole_editor(
     ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, voter: Voter, person: str
 ) -> Fault | None:
     """Refuse edits unless the editor decides alone, because all approvers must approve the same content."""
-    own_approval = CountedVerdict(voter.member, "approve")
-    decides_alone = not entry.votes and not build_thresholds(ctx, entry, request).count_missing([own_approval])
-    if verdict.edited and not decides_alone:
+    if verdict.edited and not _decides_alone(ctx, entry, request, voter):
         return "edits_alone", "this request needs more people, who must approve the same content; approve it unedited"
     if verdict.edited and is_high_risk(request) and desk_second.get_rate(ctx, entry, request, person) > 0:
         return (
@@ -221,7 +243,8 @@ def _count_verdict(
     dropped_approvers: list[str],
 ) -> None:
     """Count the verdict, and end the request if no more are needed."""
-    entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter)]
+    is_own_work = verdict.verdict == "approve" and person == request.confirmer
+    entry.votes = [*entry.votes, _build_vote(ctx, verdict, person, voter, is_own_work=is_own_work)]
     votes = list_votes(entry)
     thresholds = build_thresholds(ctx, entry, request)
     missing: Mapping[str, int]
@@ -246,6 +269,7 @@ def _count_verdict(
         shown_whole=verdict.shown_whole,
         batch_id=verdict.batch_id,
         in_chat=verdict.in_chat,
+        is_own_work=is_own_work,
         ticket_system=None if (signer := find_ticket_system(ctx)) is None else signer[0],
         ticket=verdict.ticket,
         still_needed=[] if denied else sorted(missing),
@@ -269,12 +293,12 @@ def _count_verdict(
         ctx.put(entry_name(request.request_id), entry)
         if move_to_next_approvers(ctx, entry, request) and verdict.verdict == "approve":
             accepted.still_needed = []
-            _approve(ctx, verdict, entry, request, person)
+            _approve(ctx, verdict, entry, request)
     else:
-        _approve(ctx, verdict, entry, request, person)
+        _approve(ctx, verdict, entry, request)
 
 
-def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest, person: str) -> None:
+def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: ApprovalRequest) -> None:
     """Approve a request that has enough approvals, unless a second reviewer must decide first."""
     desk_second.warn_if_unchecked(ctx, entry, request)
     if desk_second.draw_before_grant(ctx, entry, request):
@@ -286,14 +310,14 @@ def _approve(ctx: DeskContext, verdict: Verdict, entry: RequestEntry, request: A
     if permit is not None and any(scores.is_flagged(ctx, giver) for giver in givers):  # flagged since their verdict
         permit = None
     scores.remember_permit(ctx, givers, request.agent_id, permit)
-    resolve(ctx, request, entry, "approved", person, evidence, constraints, verdict, permit)
+    resolve(ctx, request, entry, "approved", evidence[-1].approver_id, evidence, constraints, verdict, permit)
     desk_second.draw_after_grant(ctx, entry, request)
 
 
-def _build_vote(ctx: DeskContext, verdict: Verdict, person: str, voter: Voter) -> Vote:
+def _build_vote(ctx: DeskContext, verdict: Verdict, person: str, voter: Voter, *, is_own_work: bool) -> Vote:
     evidence = VerdictRef(
         verdict_id=verdict.verdict_id,
-        approver_id=person,
+        approver_id=BY_DEVELOPER + person if is_own_work else person,
         verdict=verdict.verdict,
         decision_ts_ms=verdict.decision_ts_ms or 0,
         policy_snapshot=verdict.policy_snapshot or "",

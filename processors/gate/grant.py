@@ -55,7 +55,7 @@ def list_basis(job: JobEntry) -> list[Basis]:
     basis = [*approval.basis]
     if job.decision != "REQUIRE_APPROVAL":
         # No rule asks any more. A reviewer's edits and constraints still apply, but a permit or a timeout does not.
-        basis = [entry for entry in basis if entry.kind == "reviewers"]
+        basis = [entry for entry in basis if entry.kind in ("reviewers", "developer")]
     if approval.break_glass_id is not None:
         basis.insert(0, Basis(kind="emergency", id=approval.break_glass_id))
     if job.judged.is_only_observed:

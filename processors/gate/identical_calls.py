@@ -129,14 +129,14 @@ def find_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> IdenticalCal
 
 
 def _list_standing(ctx: GateContext, intent: Intent, job: JobEntry) -> list[IdenticalCall]:
-    if job.approval.is_by_person:
+    if job.approval.overrules_denials:
         return []
     return [*_find_denials(ctx, intent, job.call_hash).values(), *(denial.call for denial in job.chain.denials)]
 
 
 def is_denied_at_once(ctx: GateContext, intent: Intent, job: JobEntry) -> bool:
     """Return whether an earlier denial ends a job without a new question to a reviewer."""
-    if intent.ask is not None or job.approval.is_by_person:
+    if intent.ask is not None or job.approval.overrules_denials:
         return False
     is_inherited = any(denial.has_conversation for denial in job.chain.denials)
     return is_inherited or bool(_find_denials(ctx, intent, job.call_hash, only_own=True))
@@ -207,7 +207,7 @@ def _store_denial(
 
 def lift_denial(ctx: GateContext, intent: Intent, job: JobEntry) -> None:
     """End the denial that stands against a job, if the reviewers who have just approved the job were shown it."""
-    if job.approval.shown_denials and not job.approval.is_by_person:
+    if job.approval.shown_denials and not job.approval.overrules_denials:
         _end_denials(ctx, intent, job.call_hash, job.approval.shown_denials)
         _tell_starter(ctx, intent, job, None, job.approval.shown_denials)
 

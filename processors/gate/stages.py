@@ -66,6 +66,7 @@ from sluicegate.schemas.events import (
     Reading,
     Resolution,
 )
+from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.streams.control.scopes import Revocation
 
 EDITS_BYTES_MAX: Final = 16_384
@@ -76,6 +77,10 @@ def decide(ctx: GateContext, content: Content, job: JobEntry) -> None:
     """Read a job and take it through the other stages, even if an earlier decision allowed the job."""
     if job.approval.model_id is not None:  # the new policy may no longer let that model decide this job
         job.approval.model_id = None
+        job.approval.invalidate()
+    if job.approval.is_confirmed and ctx.control.policy.get_action(content.intent.topic).pool != AGENT_POOL:
+        # A new policy has given the job to a worker, whose credentials no confirmation may use.
+        job.approval.is_confirmed = job.approval.is_by_developer = False
         job.approval.invalidate()
     _begin_judgement(ctx, content, job)
 

@@ -273,6 +273,8 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
     approved_by: list[str] = []
     is_by_person: bool = False
     """Whether a person approved this very job, which counts in the agent's trust."""
+    is_by_developer: bool = False
+    """Whether the developer has confirmed this very job in `sluicegate dev`, which does not count in that trust."""
     is_unreliable: bool = False
     """Whether only people who miss too many probes have approved the job."""
     model_id: str | None = None
@@ -292,7 +294,7 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
     confirmation: ConfirmationAnswer | None = None
     """What the adapter has last reported about its question to the user."""
     is_confirmed: bool = False
-    """Whether the job may run because its user was asked to confirm it, or an earlier job that covers it."""
+    """Whether the job may run because its user or its developer confirmed it, or an earlier job that covers it."""
     questions: list[str] = []
     """Open questions to the agent."""
     break_glass_id: str | None = None
@@ -305,6 +307,11 @@ class Approval(msgspec.Struct, kw_only=True, omit_defaults=True):
     def id(self) -> str | None:
         """The id of the job's request or, if it has none, of the first permit that it runs under."""
         return self.request_id or next(iter(self.permit_ids), None)
+
+    @property
+    def overrules_denials(self) -> bool:
+        """Whether somebody who was shown the denials of identical calls has said yes to this job."""
+        return self.is_by_person or self.is_by_developer
 
     def satisfy(self, rules: Iterable[RuleRef], *basis: Basis) -> None:
         """Record that these rules no longer make the job wait, and why."""

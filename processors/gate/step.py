@@ -29,6 +29,7 @@ from sluicegate.processors.base.context import (
     Handlers,
     Processor,
     get_approvers,
+    get_confirmer,
     get_decider,
 )
 from sluicegate.processors.base.replies import forward_to_run
@@ -127,7 +128,15 @@ from sluicegate.schemas.events import (
     UserRequest,
     Withdrawal,
 )
-from sluicegate.schemas.ids import BY_MODEL, CLOSED_BY_REVIEW, GRANT_WITHDRAWN_DETAIL, UNKNOWN_JOB, WORKFLOW, derive_id
+from sluicegate.schemas.ids import (
+    BY_DEVELOPER,
+    BY_MODEL,
+    CLOSED_BY_REVIEW,
+    GRANT_WITHDRAWN_DETAIL,
+    UNKNOWN_JOB,
+    WORKFLOW,
+    derive_id,
+)
 from sluicegate.streams.contract.topics import (
     DECISIONS,
     GATE_TIMERS,
@@ -353,14 +362,17 @@ def on_resolution(ctx: GateContext, event: Resolution) -> None:
 
 
 def _apply_approval(ctx: GateContext, intent: Intent, job: JobEntry, event: Resolution, *, is_by_model: bool) -> None:
-    approval, people = job.approval, get_approvers(event)
-    if people and event.edits is None:
+    approval, people, confirmer = job.approval, get_approvers(event), get_confirmer(event)
+    if (people or confirmer) and event.edits is None:
         identical_calls.lift_denial(ctx, intent, job)
     # A person's approval that did not reach the rule's quorum decided nothing, so the last verdict counts.
     basis = Basis(kind="reviewers" if get_decider(event) else "timeout", id=event.request_id)
     if is_by_model:
         approval.model_id = event.verdicts[-1].approver_id.removeprefix(BY_MODEL)
         basis = Basis(kind="model", id=approval.model_id)
+    elif confirmer is not None:
+        approval.is_confirmed = approval.is_by_developer = True
+        basis = Basis(kind="developer", id=event.request_id)
     if event.kind == "lost_attempt":
         job.attempt.retry_approval = basis
     else:
@@ -496,7 +508,8 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
     A job that broke a constraint was counted at that time, and is not counted again. Otherwise, an output that
     reviewers destroyed is an error. A job that was reported late earns nothing, because it may have overrun its time. A
     job that only its user confirmed earns nothing either, because the agent could have forged the confirmation. The
-    same holds for a job that a model approved, or only people who miss too many probes.
+    same holds for a job that a model approved, or only people who miss too many probes, and for
+    one that its developer confirmed or released.
     """
     if job.attempt.violated:
         return
@@ -511,6 +524,7 @@ def _score_job(ctx: GateContext, event: Result, job: JobEntry) -> None:
         return
     is_unproven = (
         (job.approval.is_confirmed and not job.approval.is_by_person)
+        or (event.by or "").startswith(BY_DEVELOPER)
         or job.approval.is_unreliable
         or job.approval.model_id is not None
     )

@@ -20,7 +20,7 @@ import msgspec
 from sluicegate.policies.output.review import Review
 from sluicegate.policies.people.requests import RequestedAction
 from sluicegate.processors.base.chains import build_chain
-from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED, get_decider
+from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED, get_confirmer, get_decider
 from sluicegate.processors.base.requests import build_request, send_request
 from sluicegate.processors.outputs.content_review import (
     MALFORMED,
@@ -311,7 +311,7 @@ def on_resolution(ctx: OutputsContext, event: Resolution) -> None:
         reason=reason,
         request_id=event.request_id,
         choice=choice,
-        by=get_decider(event),
+        by=get_decider(event) or get_confirmer(event),
         parts=[] if output is None else held.parts,
     )
 

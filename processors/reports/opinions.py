@@ -23,6 +23,7 @@ from sluicegate.policies.snapshot.compile import compile_bundle
 from sluicegate.policies.snapshot.load import Bundle
 from sluicegate.policies.suggestions.evaluate import SuggestionReport, suggest_changes
 from sluicegate.policies.suggestions.history import OBJECTING, Opinion, PastJob
+from sluicegate.processors.base.context import get_confirmer
 from sluicegate.processors.reports import replay
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import (
@@ -92,7 +93,7 @@ class _Opinions:
     def _is_plain_approval(self, resolution: Resolution) -> bool:
         """Return whether people approved the job without edits or constraints, and each of them saw all of it."""
         is_unchanged = (resolution.kind, resolution.outcome, resolution.edits) == ("intent", "approved", None)
-        if not is_unchanged or resolution.is_unreliable:
+        if not is_unchanged or resolution.is_unreliable or get_confirmer(resolution):
             return False
         return all(
             (resolution.request_id, verdict.verdict_id) in self._seen_whole and verdict.constraints == "{}"

@@ -100,7 +100,7 @@ from sluicegate.schemas.events import (
     Result,
     SubmissionEvent,
 )
-from sluicegate.schemas.ids import BY_MODEL
+from sluicegate.schemas.ids import BY_DEVELOPER, BY_MODEL
 from sluicegate.schemas.sealing import Keyring
 from sluicegate.streams.contract.engine import Position, Record
 from sluicegate.streams.contract.step_settings import StepSettings
@@ -261,8 +261,8 @@ def _to_position(cause: Cause) -> Position:
 def _to_ending(event: Resolution) -> RequestEnding:
     if event.is_passed_on:  # as for any other job that goes to the agent's user
         return "nobody_asked"
-    is_by_model = any(verdict.approver_id.startswith(BY_MODEL) for verdict in event.verdicts)
-    return "not_counted" if is_by_model or event.is_unreliable else event.outcome
+    is_unproven = any(verdict.approver_id.startswith((BY_MODEL, BY_DEVELOPER)) for verdict in event.verdicts)
+    return "not_counted" if is_unproven or event.is_unreliable else event.outcome
 
 
 class LogReplay:

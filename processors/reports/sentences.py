@@ -319,6 +319,7 @@ _BASES: Final = {
     "permit": "the permit {} covers it",
     "user_permit": "its user's permit {} covers it",
     "user": "its user was asked to confirm it",
+    "developer": "its developer confirmed it, which is no independent approval",
     "model": "the model {} approved it",
     "timeout": "nobody answered in time",
     "emergency": "the emergency access {} covers it",

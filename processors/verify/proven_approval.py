@@ -110,7 +110,9 @@ def _drop_expired_approvals(judged: JudgedIntent, submission: _Submission) -> No
     has_model_expired = submission.is_approved_by_model and not (is_same_question and decision.asks == "nobody")
     asks = decision.decision == "REQUIRE_APPROVAL"
     is_worse = asks and lookup is not None and policy.has_worse_facts(judged.subject, submission.approved_facts)
-    if has_model_expired or is_worse:
+    kinds = {entry.kind for basis in submission.bases for entry in basis}
+    has_moved_to_worker = decision.pool != AGENT_POOL and not kinds.isdisjoint(("user", "user_permit", "developer"))
+    if has_model_expired or is_worse or has_moved_to_worker:
         submission.met, submission.bases, submission.is_approved_by_model = {}, [], False
     submission.policy_digest = decision.policy_digest
     if lookup is not None and (decision.asks != "nobody" or not submission.met):
@@ -190,7 +192,7 @@ class ApprovalChecker:
         would_be = decision.decision if decision.observed is None else decision.observed.decision
         is_observed = would_be != decision.decision and would_be in ("REQUIRE_APPROVAL", "DENY")
         if decision.decision != "REQUIRE_APPROVAL":
-            shown = {entry for entry in shown if entry.kind == "reviewers"}
+            shown = {entry for entry in shown if entry.kind in ("reviewers", "developer")}
             deciding = shown | {ev.Basis(kind="observe" if is_observed else "policy")}
         elif decision.break_glass is not None:
             deciding = {ev.Basis(kind="emergency", id=decision.break_glass)}
@@ -259,6 +261,8 @@ class ApprovalChecker:
             met_rules = self._check_request(judged, unmet, reasons, submission)
             if submission.is_approved_by_model:
                 way = "WITHOUT A PERSON, after the model's approval"
+            elif self._is_own_work(decision.request_id):
+                way = "WITHOUT AN INDEPENDENT APPROVAL, after its developer's confirmation"
         elif decision.asks == "user":
             self._desks = self._records.list_desks()
             reports = self._list_confirmations(decision)
@@ -287,6 +291,8 @@ class ApprovalChecker:
         """Return what has met the rules of a decision, as a grant states it."""
         if (model_id := self.get_model(decision)) is not None:
             return {ev.Basis(kind="model", id=model_id)}
+        if decision.request_id is not None and self._is_own_work(decision.request_id):
+            return {ev.Basis(kind="developer", id=decision.request_id)}
         if decision.request_id is not None:
             by_people = any(verdict.verdict == "approve" for verdict in self._list_counted(decision.request_id))
             return {ev.Basis(kind="reviewers" if by_people else "timeout", id=decision.request_id)}
@@ -294,6 +300,9 @@ class ApprovalChecker:
             return {ev.Basis(kind="user")}
         permits = self._list_permits(decision)
         return {ev.Basis(kind="user_permit" if one.is_from_user else "permit", id=one.permit_id) for one in permits}
+
+    def _is_own_work(self, request_id: str) -> bool:
+        return any(verdict.is_own_work for verdict in self._list_counted(request_id))
 
     # --- requests
 
@@ -328,7 +337,9 @@ class ApprovalChecker:
         if submission.is_approved_by_model:
             return request.rules
         people = ", ".join(_describe_voter(verdict) for verdict in counted if verdict.verdict == "approve")
-        if people:
+        if self._is_own_work(request_id):
+            self._approvals[request_id] = f"NO INDEPENDENT PERSON approved: {people} confirmed their own agent's job"
+        elif people:
             self._approvals[request_id] = f"the approval by {people} meets what the rules ask for"
         else:
             self._approvals[request_id] = (

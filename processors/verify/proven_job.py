@@ -23,6 +23,7 @@ from msgspec.structs import astuple, replace
 from sluicegate.policies.people.offers import is_barred
 from sluicegate.processors.base.chains import Chain
 from sluicegate.processors.base.control import Control
+from sluicegate.processors.base.requests import CONFIRMABLE_KINDS
 from sluicegate.processors.gate.end_users import needs_countersignature
 from sluicegate.processors.tree.index import INDEXED_TOPICS
 from sluicegate.processors.tree.proof import Proof
@@ -408,6 +409,8 @@ class JobChecker:
             self._fail(f"{name} was signed more than a day before the log has it")
         elif is_barred(request, accepted.approver_id):
             self._fail(f"{name} is about their own job")
+        elif not self._is_true_about_own_work(request, accepted, verdict):
+            self._fail(f"{name} is about their own job, and is no developer's confirmation")
         elif accepted.acting_for and not may_stand_in(self._records, self._records.list_desks(), accepted):
             self._fail(f"{name} counts for {accepted.acting_for}, who had not made them their deputy")
         else:
@@ -421,6 +424,18 @@ class JobChecker:
                     f"{accepted.acting_for} delegated AFTER the verdict"
                 )
             self._report_verdict(accepted.approver_id, record, verdict, request)
+
+    def _is_true_about_own_work(
+        self, request: ev.ApprovalRequest, accepted: ev.VerdictAccepted, verdict: ev.Verdict
+    ) -> bool:
+        """Return whether a developer's yes is marked as their own work, and was possible in this tenant."""
+        if (accepted.approver_id, accepted.verdict) != (request.confirmer, "approve"):
+            return not accepted.is_own_work
+        decisions = self._records.list_own(ev.Decision)
+        is_run_by_agent = any(decision.pool == AGENT_POOL for decision in decisions)
+        is_confirmable = request.kind in CONFIRMABLE_KINDS and request.request_id == accepted.request_id
+        is_developer = accepted.approver_id in self._records.list_developers()
+        return accepted.is_own_work and verdict.is_own_work and is_run_by_agent and is_confirmable and is_developer
 
     def _report_verdict(self, person: str, record: Record, verdict: ev.Verdict, request: ev.ApprovalRequest) -> None:
         """Say what a valid verdict is about, who has signed it, and what that leaves open."""

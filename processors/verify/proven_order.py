@@ -333,7 +333,8 @@ class _Attempt:
             verdict = self._records.find_last_verdict(held.request_id)
         choice = by = reason = None
         if verdict is not None:
-            choice, by, reason = verdict.choice, f"person/{verdict.approver_id}", verdict.reason
+            choice, reason = verdict.choice, verdict.reason
+            by = verdict.decider if verdict.is_own_work else f"person/{verdict.approver_id}"
         # An output that was erased in the meantime is withheld, whatever the reviewer has chosen.
         is_erased = result.rule == PAYLOAD_ERASED
         decision = "QUARANTINE" if is_erased else _RELEASES.get(choice, "QUARANTINE")

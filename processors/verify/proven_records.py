@@ -9,6 +9,7 @@ by them. This module is pure.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
@@ -20,11 +21,13 @@ from sluicegate.processors.base.control import Control, load_policy, load_snapsh
 from sluicegate.processors.gate.private_facts import restore_private_facts
 from sluicegate.processors.tree.proof import Proof
 from sluicegate.schemas import events as ev
+from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.schemas.model_sign_off import build_sign_off_request
 from sluicegate.schemas.queue_renames import find_successors
 from sluicegate.schemas.snapshot_parts import Manifest, compute_digest, name_part, read_manifest
 from sluicegate.streams.contract.engine import Record, get_position
+from sluicegate.streams.contract.step_settings import StepSettings
 from sluicegate.streams.contract.topics import is_allowed_on_topic, to_kafka_name
 from sluicegate.streams.control.members import apply_member_event
 from sluicegate.streams.control.state import ControlState, Snapshot
@@ -229,6 +232,14 @@ class ProvenRecords:
     def list_policies(self) -> list[CompiledPolicy]:
         """Return the policies that an operator has published."""
         return [control.policy for control in self._controls if control.state.active]
+
+    def list_developers(self) -> set[str]:
+        """Return who could confirm their own agent's jobs, by the activations that an operator has signed."""
+        developers = set()
+        for command in self.list_all(ev.Command):
+            with suppress(msgspec.MsgspecError):  # other commands have no settings
+                developers.add(from_json(command.settings, StepSettings).developer)
+        return developers - {""}
 
     def is_renamed(self, old: str, new: str) -> bool:
         """Return whether the proof's policies let the open requests of one queue go to another."""

@@ -144,7 +144,7 @@ def _find_end_fault(records: ProvenRecords, resolved: ev.Resolved) -> str | None
     is_approved_by_timeout = resolved.outcome == "approved" and (resolved.by or "").startswith(BY_POLICY)
     if resolved.outcome in ("approved", "denied") and not is_approved_by_timeout:
         needed_verdict = "approve" if resolved.outcome == "approved" else "deny"
-        if last_verdict is None or (last_verdict.approver_id, last_verdict.verdict) != (resolved.by, needed_verdict):
+        if last_verdict is None or (last_verdict.decider, last_verdict.verdict) != (resolved.by, needed_verdict):
             return f"is {resolved.outcome}, and there is no such verdict of {resolved.by or 'anybody'}"
         if not _agree(last_verdict, resolved, "choice", "cause"):
             return "has not ended as its last verdict says"

@@ -20,6 +20,7 @@ from urllib.parse import urlencode
 
 import httpx2
 
+from sluicegate.adapters.dev_access import find_dev_access
 from sluicegate.adapters.status import Refused
 from sluicegate.outbound.endpoint import REQUEST_ERRORS, USER_AGENT, Endpoint, is_loopback, parse_url
 from sluicegate.schemas.errors import BadInput, BadPayload, Unavailable
@@ -49,15 +50,20 @@ class ApiSettings(NamedTuple):
     url: str
     headers: dict[str, str]
     endpoint: Endpoint
+    is_dev: bool = False
+    """Whether the URL and the token are those that `sluicegate dev` has left in the project."""
 
 
 def load_api_settings(url: str | None, token: str | None, ca_file: str | None) -> ApiSettings:
-    """Check the settings of a client; arguments that are None come from the environment. Raises BadInput."""
+    """Check the settings of a client; those that are None come from the environment, or from `dev`. Raises BadInput."""
     url = url or os.environ.get("SLUICEGATE_URL")
     token = (token or os.environ.get("SLUICEGATE_TOKEN", "")).strip()
     ca_file = ca_file or os.environ.get("SLUICEGATE_CA_FILE")
+    dev_access = None if url or token else find_dev_access()
+    url, token = dev_access or (url, token)
     if not url or not re.fullmatch(r"[!-~]+", token):
-        raise BadInput(f"set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; {_TOKEN_HINT}")
+        advice = "" if url or token else "; or run `sluicegate dev` in this project first"
+        raise BadInput(f"set the variables SLUICEGATE_URL and SLUICEGATE_TOKEN; {_TOKEN_HINT}{advice}")
     if (address := parse_url(url)) is None:
         raise BadInput(f"`{mask_url(url)}` is not the URL of an agent API; it looks like `https://HOST:PORT`")
     if address.scheme == "http" and not is_loopback(address.hostname or ""):
@@ -70,7 +76,8 @@ def load_api_settings(url: str | None, token: str | None, ca_file: str | None) -
         raise BadInput(f"`{ca_file}` has no certificate ({error}); set SLUICEGATE_CA_FILE to a PEM file") from None
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json", "User-Agent": USER_AGENT}
     # `geturl` drops a line break that came with the URL from a file, which httpx2 would refuse.
-    return ApiSettings(address.geturl().rstrip("/"), headers, Endpoint(address, IDLE_CONNECTIONS_MAX, context))
+    endpoint = Endpoint(address, IDLE_CONNECTIONS_MAX, context)
+    return ApiSettings(address.geturl().rstrip("/"), headers, endpoint, is_dev=dev_access is not None)
 
 
 def encode_json(value: Any) -> bytes:

@@ -15,11 +15,12 @@ The steps of a call are in `lifecycle.py`.
 from __future__ import annotations
 
 import asyncio
+import json
 import secrets
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import fields
 from typing import TYPE_CHECKING, Any, Final, Generic, NoReturn, Self, TypedDict, TypeVar, Unpack
@@ -232,6 +233,14 @@ class _Operations(ABC, Generic[Answer, Output]):
         """The address of the agent API."""
         self._transports = Transports(self._api.endpoint)
         self._lookups = Lookups()
+        self._tools: dict[str, Any] = {}
+
+    def _describe_tool(self, topic: str, describe: Callable[[], tuple[str | None, Any]]) -> None:
+        """In `sluicegate dev`, send a tool's description and schema with its calls, for the web UI's proposal."""
+        if self._api.is_dev and topic not in self._tools:
+            with suppress(Exception):  # a tool need not have a schema in JSON, and its calls work without one
+                description, schema = describe()
+                self._tools[topic] = json.loads(json.dumps({"description": description, "inputSchema": schema}))
 
     @abstractmethod
     def _request_status(self, request: JobRequest) -> Answer: ...
@@ -259,6 +268,8 @@ class _Operations(ABC, Generic[Answer, Output]):
         described = _evaluate_options(topic, payload, options)
         if (background := get_background()) is not None:
             described["background"] = background.to_json(self.url, options)
+            if topic in self._tools:
+                described["background"]["tool"] = self._tools[topic]
         return described
 
     def lookup(self, topics: str) -> Callable[[Function], Function]:

@@ -20,6 +20,7 @@ from typing import Any, Final
 
 from langchain.agents.middleware import AgentMiddleware, ModelRequest
 from langchain_core.messages import ToolMessage
+from langchain_core.utils.function_calling import convert_to_openai_function
 from langgraph.prebuilt.tool_node import ToolCallRequest, ToolNode
 from langgraph.types import Command, Interrupt
 
@@ -93,6 +94,8 @@ class Sluicegate(ToolGate[Sequence[Interrupt], Command[Any]], AgentMiddleware[An
         )
         message_id = next(message_ids, None) or (execution and execution.task_id)
         place = execution and execution.thread_id, message_id
+        if (tool := request.tool) is not None:
+            self.note_tool(call["name"], lambda: (tool.description, convert_to_openai_function(tool)["parameters"]))
         return Call(self, call, request.runtime.config, place, messages=messages)
 
     def job_ids(self, parked: Sequence[Interrupt]) -> list[str]:

@@ -191,6 +191,7 @@ class _Copier(NamedTuple):
     def _copy_tool(self, original: FunctionTool) -> FunctionTool:
         tool = copy.copy(original)
         invoker = _GatedInvoker(self, original)
+        self.gate.note_tool(invoker.name, lambda: (original.description, original.params_json_schema))
         tool.on_invoke_tool = invoker
         tool.timeout_seconds = None  # the wait for the agent API must not time out; the original keeps its timeout
         if original._agent_instance is not None:

@@ -251,6 +251,9 @@ class _Call:
         With ``parks``, a job that must wait raises `ApprovalRequired`. A job without a result raises ``refusal``.
         """
         background = _describe_call(self.ctx)
+        if self.tool is not None:
+            definition = self.tool.tool_def
+            self.gate.note_tool(self.name, lambda: (definition.description, definition.parameters_json_schema))
         with enclose(background):
             return await self._execute(background.conversation_id, parks=parks, refusal=refusal)
 

@@ -265,6 +265,11 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         """
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
+    def note_tool(self, tool: str, describe: Callable[[], tuple[str | None, Any]]) -> None:
+        """Tell the clients how to get a tool's description and its JSON schema. Only `sluicegate dev` uses them."""
+        for client in (self.api, self.async_api):
+            client._describe_tool(self.topic(tool), describe)  # noqa: SLF001  # no part of a client's public API
+
     def _get_call_options(self, tool: str) -> dict[str, Any]:
         asking = {"user_can_confirm": True} if self.user_confirms else {}
         return {"wait_sec": self.wait_sec, "enforces": self._enforces.get(tool, ()), **asking, **self.case_options}

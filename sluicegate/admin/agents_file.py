@@ -58,7 +58,8 @@ def add_agent_entry(settings: Settings, folder: Path, file: str, entry: dict[str
             return False, agent.key.kind == "hmac"
     if not entry["owner"]:
         raise BadInput(f"agent `{entry['id']}` needs an owner; name a person with --owner")
-    appended = _append_to_long_list(texts, bundle, folder / file, entry) if bundle.parts else None
+    is_long_list = bundle.parts and Path(file).stem == "agents"
+    appended = _append_to_long_list(texts, bundle, folder / file, entry) if is_long_list else None
     if appended is None:
         after = append_to_yaml_list(texts.get(file, HEADER), "agents", format_item(entry), folder / file)
         appended = after, parse_bundle({**texts, file: after})

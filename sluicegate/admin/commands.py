@@ -29,6 +29,7 @@ def send_and_wait(
 REFUSAL_ADVICE: Final = {
     "too_many_tokens": "see them with `sluicegate agents token NAME --list` and revoke some, or use --replace",
     "stale_previous": "another policy was activated first; see `sluicegate control show` and try again",
+    "not_a_dev_tenant": "`sluicegate dev` did not create this tenant, or `up` has run it; use `sluicegate up`",
     "wrong_signer": "this key may not give that command; use the host that ran `sluicegate init`",
     "too_many_stops": "the scope is paused, but its running jobs were not asked to stop; stop a wider scope",
     "bad_digest": "the snapshot does not match its name and digest; publish it again",

@@ -25,6 +25,7 @@ from sluicegate.policies.drafting.guessing import Guess, guess_effects
 from sluicegate.policies.parsing.normal_forms import normalize_host
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_bundle, read_folder
+from sluicegate.policies.snapshot.single_file import find_written_file
 from sluicegate.schemas.errors import BadInput
 from sluicegate.schemas.ids import AGENT_POOL
 from sluicegate.schemas.tool_definitions import definition_text, describe_changes
@@ -76,7 +77,7 @@ def write_draft(
     server, guessed = to_topic_segment(server), guess_effects(server, tools)
     in_use = folder.is_dir() and any(path.suffix in (".yaml", ".yml", ".json") for path in folder.iterdir())
     before = read_folder(folder) if in_use else {}
-    person = _get_user_name()
+    person = get_user_name()
     texts = dict(before or drafting.render_initial_files(agent, person, asks_once=asks_once))
     bundle = parse_bundle(texts)
     described = [entry for entry in bundle.actions.actions if not entry.is_only_title]
@@ -103,7 +104,7 @@ def write_draft(
             texts.setdefault(drafting.OWN_FILES, drafting.render_own_files(str(folder.resolve()), run_folders))
     _add_trusted_hosts(texts, drafting.to_list_name(server), trusted_hosts)
     if blocks:
-        file = next((name for name in texts if Path(name).stem == "actions"), "actions.yaml")
+        file = find_written_file(texts, "actions.yaml")
         texts[file] = append_to_yaml_list(
             texts.get(file, ACTIONS_TEMPLATE), "actions", "\n".join(blocks), folder / file
         )
@@ -177,7 +178,8 @@ def _check_name_unused(bundle: Bundle, server: str) -> None:
             raise BadInput(f"`{name}` already has topics that begin with `job.{server}`; {_RENAME_ADVICE}")
 
 
-def _get_user_name() -> str:
+def get_user_name() -> str:
+    """Return the login name of this process's user as a person's id, or `me` if it is not a valid one."""
     try:
         name = getpass.getuser()
     except (KeyError, OSError):

@@ -245,8 +245,8 @@ def choose_policy_source(out: Reporter, sync: FolderSync) -> PolicySource:
 def _keep_proposal(out: Reporter, settings: Settings, state: ControlState) -> ActivationResult | None:
     """Return an unchanged result if a proposal is pending, because any activation would discard it; else None."""
     pending = get_pending_proposal(state, wall_clock.now_ms())
-    if pending is None or state.active is None:
-        return None
+    if pending is None or state.active is None or state.settings.developer != settings.read_developer():
+        return None  # the end of `sluicegate dev` must not wait for a sign-off
     if settings.step_settings() not in (state.settings, pending.settings):
         out.note(
             "warning: the changed settings were not applied, because that would discard the proposed policy; start "

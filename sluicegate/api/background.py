@@ -16,6 +16,7 @@ from sluicegate.api.models import PARENTS_MAX, Background
 from sluicegate.clients.jobs.intents import CONTEXT_BYTES_MAX
 from sluicegate.files.names import ID
 from sluicegate.schemas.strict_json import to_json_bytes
+from sluicegate.schemas.tool_definitions import NEW_TOOL_BYTES_MAX, NEW_TOOL_KEY
 
 REASON_CHARS_MAX: Final = 2_000
 AGENTS_MAX: Final = 32
@@ -38,6 +39,12 @@ def add_to_context(context: Any, background: Background) -> Any:
     if len(to_json_bytes(context)) > CONTEXT_BYTES_MAX - _ADDED_BYTES_MAX:
         return context
     return added | (context if isinstance(context, dict) else {"context": context})
+
+
+def describe_tool(background: Background) -> dict[str, Any]:
+    """Return the note with the tool's definition for a job's context; none if it is missing or too long."""
+    fits = background.tool and len(to_json_bytes(background.tool)) <= NEW_TOOL_BYTES_MAX
+    return {NEW_TOOL_KEY: background.tool} if fits else {}
 
 
 def add_to_parents(parents: list[str], background: Background) -> list[str]:

@@ -68,6 +68,8 @@ class Background(Model):
     """The framework's agents through which the work came, the outermost first. It becomes `agents` in the context."""
     parent: str = ""
     """The `as_parent` of the job within which this call is made. It is added to `parents`."""
+    tool: dict[str, Any] = {}
+    """The tool's `description` and `inputSchema`, from which `sluicegate dev` proposes a rule for a new tool."""
 
 
 class Start(Wait):

@@ -17,7 +17,7 @@ import msgspec
 from pydantic import BaseModel
 
 from sluicegate.adapters.tools import hash_conversation_id
-from sluicegate.api.background import add_to_context, add_to_parents
+from sluicegate.api.background import add_to_context, add_to_parents, describe_tool
 from sluicegate.api.calls.conversations import Conversations
 from sluicegate.api.calls.lifecycle import Calls, Series, is_in_series
 from sluicegate.api.catalogue import Catalogue
@@ -244,7 +244,7 @@ async def submit_job(ctx: RequestContext, params: Submission) -> JobStatus:
         ctx.job_id = running_job.job_id
         return await _take_permission(ctx, params, claim, payload)
     notes |= {} if params.payload_types is None else {PAYLOAD_TYPES_KEY: params.payload_types}
-    context = add_notes(notes, add_to_context(params.context, background))
+    context = add_notes(notes | describe_tool(background), add_to_context(params.context, background))
 
     async def submit(job_id: str) -> TrackedJob:
         ctx.job_id, is_reserved = job_id, RESERVED_JOB_ID.match(job_id) is not None

@@ -36,7 +36,7 @@ def is_for_own_gate(args: Sequence[str]) -> bool:
 
     A command that creates a tenant never does. `up --policies demo` must not replace the policy of the coding agents.
     """
-    if not args or args[0] in ("setup", "status", "init", "restore") or not own_gate.is_set_up():
+    if not args or args[0] in ("setup", "status", "init", "restore", "dev") or not own_gate.is_set_up():
         return False
     from sluicegate.admin.policy_folder import has_policies
     from sluicegate.streams.settings import CONFIG_FILE, Settings

@@ -30,6 +30,7 @@ from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
 from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
 from sluicegate.cli.operate.background import down
+from sluicegate.cli.operate.dev import dev
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.setup import setup
@@ -87,6 +88,7 @@ def _options(
     pass
 
 
+app.command(rich_help_panel=RUN)(dev)
 app.command(rich_help_panel=RUN)(setup)
 app.command(rich_help_panel=RUN)(status)
 app.command(rich_help_panel=RUN)(up)

@@ -66,16 +66,24 @@ class Node:
 class Source:
     """One file: its tree, or None when the text cannot be read, and the faults found so far."""
 
-    __slots__ = ("_misread", "faults", "file", "lines_above", "root", "secret")
+    __slots__ = ("_misread", "faults", "file", "lines_above", "root", "secret", "written_in")
 
     def __init__(self, file: str, lines_above: int = 0, *, secret: bool = False) -> None:
         """``lines_above`` counts the file's lines before this text. ``secret`` keeps values out of messages."""
         self.file = file
+        self.written_in = file
+        """The file that faults name. It differs from ``file`` if this document is one section of a larger file."""
         self.secret = secret
         self.lines_above = lines_above
         self.root: Node | None = None
         self.faults: list[Fault] = []
         self._misread: set[tuple[int, int]] = set()
+
+    def create_section(self, file: str) -> Source:
+        """Return an empty document named ``file`` for some keys of this one. Its faults name this file."""
+        section = Source(file, self.lines_above, secret=self.secret)
+        section.written_in, section._misread, section.root = self.written_in, self._misread, Node("map", [], 1, 1)
+        return section
 
     def add_fault(
         self,
@@ -99,7 +107,7 @@ class Source:
             return  # this value could not be read, which is reported already
         text = target.text or (key.text if key is not None else "")
         line = target.line + self.lines_above
-        self.faults.append(Fault(self.file, line, target.column, text, message, fix, severity, has_no_effect))
+        self.faults.append(Fault(self.written_in, line, target.column, text, message, fix, severity, has_no_effect))
 
     def add_ineffective_key(self, path: Sequence[str | int], message: str, fix: str) -> None:
         """Record that the key at ``path`` has no effect: an error in `policy check`, and a warning elsewhere."""
@@ -125,7 +133,7 @@ class Source:
         """Record that the text at this position cannot be read."""
         if line:
             self._misread.add((line, column))
-        self.faults.append(Fault(self.file, line + self.lines_above, column, text, message, fix))
+        self.faults.append(Fault(self.written_in, line + self.lines_above, column, text, message, fix))
 
     def quote(self, value: str) -> str:
         """Quote a value for a message, or hide it if the source is secret."""

@@ -40,7 +40,7 @@ from sluicegate.web.pages import (
 )
 from sluicegate.web.pages.json_api import API_ROUTES
 from sluicegate.web.phone import settings
-from sluicegate.web.policy import change_pages, editing, playground, rules_page, suggestions
+from sluicegate.web.policy import change_pages, editing, playground, project_page, rules_page, suggestions
 from sluicegate.web.review import action_forms, batch, delivery, queue_page, request_page
 from sluicegate.web.site.app_state import AppState, SlackClickHandler
 from sluicegate.web.site.language import _
@@ -149,6 +149,9 @@ HTML_ROUTES: Final = (
     Route(method="POST", path="/policy/proposal", handler=change_pages.show_proposal),
     Route(method="GET", path="/policy/proposal.zip", handler=change_pages.download_proposal),
     Route(method="POST", path="/policy/sign-off", handler=change_pages.sign_off, required_right="decide"),
+    Route(method="GET", path="/project", handler=project_page.show_project, required_right="operate"),
+    Route(method="POST", path="/project/apply", handler=project_page.apply_files, required_right="operate"),
+    Route(method="POST", path="/project/tools", handler=project_page.add_tool, required_right="operate"),
     Route(method="GET", path="/control", handler=control_pages.show_control, required_right="operate"),
     Route(method="POST", path="/control", handler=control_pages.handle_command_form, required_right="operate"),
     Route(method="GET", path="/playground", handler=playground.show_playground),

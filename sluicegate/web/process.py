@@ -18,7 +18,9 @@ from contextlib import ExitStack, suppress
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, Unpack
 
+from sluicegate.admin.policy_folder import resolve_policy_folder
 from sluicegate.clients.auditor import Auditor
+from sluicegate.clients.desk.request import Request
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.monitor import Monitor
 from sluicegate.clients.operator import CommandFields, Operator, listen_for_acks
@@ -31,6 +33,7 @@ from sluicegate.processors.reports.audit import AuditReport
 from sluicegate.processors.run import CONTROL_AGE_MS_MAX, RunningService, StepControl
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import BadInput, StaleControl, Unavailable
+from sluicegate.schemas.events import Verdict, VerdictKind
 from sluicegate.schemas.records import CommandKind
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.streams.contract.registry import get_registry
@@ -114,7 +117,7 @@ def _serve(
         return policy().compiled.get_action(topic).find_schema_violation(payload)
 
     reviewer_for = lru_cache(maxsize=REVIEWER_CLIENTS_MAX)(
-        lambda person: Reviewer(settings, person, view=view, payload_fault=validate_payload)
+        lambda person: WebReviewer(settings, person, view=view, payload_fault=validate_payload)
     )
     sessions = Sessions(load_session_key(settings), settings.run_dir / NAME / "logouts")
     app_state = AppState(
@@ -139,6 +142,7 @@ def _serve(
         get_down_services=PresenceMonitor(settings),
         tenant=settings.tenant,
         web_url=resolve_web_url(settings),
+        project_folder=resolve_policy_folder(settings) if settings.read_developer() else None,
     )
     if settings.enrolment is None:
         app_state.audit_reports = ReportRunner(
@@ -159,6 +163,15 @@ def _serve(
             service.set_health_check(lambda: Health(view.failure is None and control.age_ms <= CONTROL_AGE_MS_MAX))
 
         serve(app_state, listener, stop, on_start, cert=settings.web_tls_cert, key=settings.web_tls_key)
+
+
+class WebReviewer(Reviewer):
+    """The client of a person who has logged in. Only here does a developer confirm their own agent's work."""
+
+    def _build_verdict(self, request: Request, verdict_kind: VerdictKind, reason: str | None, at_ms: int) -> Verdict:
+        verdict = super()._build_verdict(request, verdict_kind, reason, at_ms)
+        verdict.is_own_work = verdict_kind == "approve" and request.confirmer == self.person_id
+        return verdict
 
 
 def load_session_key(settings: Settings) -> bytes:

@@ -27,6 +27,11 @@ class StepSettings(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     open_requests_max: int = 200
     topics_per_day_max: int = 500
     parked_max: int = 4_000
+    developer: str = ""
+    """The person who may confirm the jobs that their own agents run. Only `sluicegate dev` names one.
+
+    It is not a setting that users can configure, and only the first activation of a log can introduce it.
+    """
     sealing: str = "none"
     """Encryption of payloads: `none`, or the one cipher that is accepted.
 

@@ -432,6 +432,8 @@ class ControlFold:
             return _refuse(state, event.command_id, "unusable_snapshot")
         if settings is None:
             return _refuse(state, event.command_id, "bad_settings")
+        if state.active is not None and settings.developer not in ("", state.settings.developer):
+            return _refuse(state, event.command_id, "not_a_dev_tenant")
         if event.previous != (None if state.active is None else state.active.name):
             # The diff was computed, and would be signed off, against a policy that is not the active one.
             return _refuse(state, event.command_id, "stale_previous")
@@ -441,8 +443,10 @@ class ControlFold:
         needs = list_required_sign_offs(active, terms)
         if not needs:
             return _activate_snapshot(state, event.command_id, snapshot, settings, terms)
+        # The developer's right to confirm ends at once, because a restriction needs no sign-off.
+        restricted = msgspec.structs.replace(state.settings, developer=settings.developer)
         proposal = Proposal(event.command_id, snapshot, settings, event.by, event.reason, record.timestamp_ms, needs)
-        return _accept(state, event.command_id, AWAITING_SIGN_OFF, proposed=proposal)
+        return _accept(state, event.command_id, AWAITING_SIGN_OFF, proposed=proposal, settings=restricted)
 
     def _sign_off(self, state: ControlState, event: Command, active: SnapshotTerms, person: Person) -> ControlState:
         """Count one person's sign-off, and activate the proposed policy once enough people have signed."""

@@ -457,7 +457,8 @@ class RequestState(msgspec.Struct, omit_defaults=True):
         self.votes.append(vote)
         self.still_needed = tuple(event.still_needed)
         self.claims.pop(event.approver_id, None)
-        self._add_history(event.at_ms, event.verdict, event.approver_id, event.reason)
+        what = "confirm" if event.is_own_work else event.verdict
+        self._add_history(event.at_ms, what, event.approver_id, event.reason)
 
 
 class RequestsView:

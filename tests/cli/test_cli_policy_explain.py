@@ -51,9 +51,10 @@ def test_the_job_hash_is_over_the_canonical_payload(workspace: PolicyWorkspace) 
 
 
 def test_a_rule_without_id_or_reason_gets_defaults(workspace: PolicyWorkspace) -> None:
-    """The id defaults to `<layer>/<index from 0>`, and the reason to null."""
+    """The id defaults to `<layer>/<index from 0>`, and the reason to the rule's condition in words."""
     answer, _ = workspace.explain({**INTENT, "confidence": 0.4, "payload": {"order": {"total": 1}}})
-    assert answer["rules"] == [{"layer": "money", "id": "money/1", "reason": None}]
+    reason = "The policy asks a person about pay.* when confidence below 0.5"
+    assert answer["rules"] == [{"layer": "money", "id": "money/1", "reason": reason}]
 
 
 def test_the_default_is_a_rule_of_its_own(workspace: PolicyWorkspace) -> None:
@@ -252,7 +253,8 @@ def test_explain_tells_a_person_why(workspace: PolicyWorkspace) -> None:
     intent = workspace.write("i.json", {**INTENT, "agent_id": "a\u202e", "payload": {"order": {"total": 50}}})
     assert run(["policy", "explain", "--policies", "p", "--intent", intent]) == 0
     out = workspace.capsys.readouterr().out
-    assert out.startswith("REQUIRE_APPROVAL: rule money/1\n  by money/money/1 of v1:")
+    reason = "The policy asks a person about pay.* when confidence below 0.5"
+    assert out.startswith(f"REQUIRE_APPROVAL: {reason}\n  by money/money/1 of v1:")
     assert "missing facts: confidence" in out
     assert "amount_usd 50 (from the agent)" in out
     assert "failed  large (REQUIRE_APPROVAL): amount_usd 50 is not above 100" in out

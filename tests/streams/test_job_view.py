@@ -145,5 +145,8 @@ def test_the_same_job_gets_no_second_grant_within_the_window() -> None:
 
 
 def test_the_agent_api_publishes_these_states() -> None:
-    """It adds `permitted`, which only the caller that has taken the permission gets."""
-    assert set(get_args(State)) == {*get_args(get_args(JobState)[0]), "permitted"}
+    """It adds `permitted`, which only the caller that has taken the permission gets.
+
+    An interrupted job is `failed` there, with the separate field `interrupted` that clients already read.
+    """
+    assert set(get_args(State)) == {*get_args(get_args(JobState)[0]), "permitted"} - {"interrupted"}

@@ -55,8 +55,8 @@ def test_a_job_shows_its_arguments_and_result_to_an_auditor(
 ) -> None:
     """A clerk sees neither on the page of a job that nobody was asked about."""
     world = CaseWorld(tmp_path)
-    world.call(READ, {"order": "o-6"}, {})
-    job = world.call(READ, {"order": "o-7"}, {"item": "sofa"}, words="Where is it?")
+    world.make_call(READ, {"order": "o-6"}, {})
+    job = world.make_call(READ, {"order": "o-7"}, {"item": "sofa"}, words="Where is it?")
     show_case(world, web_ui, monkeypatch)
     pages = [read_page(web_ui, f"/jobs/{job}", person) for person in ("tess", "carl")]
     for text in ('Arguments order "o-7"', 'Result item "sofa"', "Where is it?", '"o-6"'):
@@ -67,7 +67,7 @@ def test_older_calls_are_behind_a_link(web_ui: WebUi, tmp_path: Path, monkeypatc
     """A request's page and a job's page have the same link."""
     world = CaseWorld(tmp_path)
     for number in range(22):
-        world.call(READ, {"page": f"p{number}."}, None)
+        world.make_call(READ, {"page": f"p{number}."}, None)
     job = world.hold()
     show_case(world, web_ui, monkeypatch)
     for path in (f"/requests/{world.request(job).request_id}", f"/jobs/{job}"):

@@ -353,7 +353,8 @@ class AgentJobs:
         if not job.job_hash and withdraws_unknown and re.fullmatch(JOB_ID, job_id):
             await self._await_reply(self._build_withdrawal(job_id))
             job = await self.read_in_turn(job_id)
-        if job.job_hash and (user in (None, job.user) or (user == NO_USER and job.user.source != "front_end")):
+        is_signed = job.user is not None and job.user.source == "front_end"
+        if job.job_hash and (user in (None, job.user) or (user == NO_USER and not is_signed)):
             return job
         if self.may_have_run_unrecorded(job_id):
             raise Declined("unknown_job", LOST_RECORDS_MESSAGE)

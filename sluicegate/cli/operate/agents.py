@@ -83,11 +83,11 @@ def add(
     from sluicegate.admin.active_policy import load_control_state, to_documents
     from sluicegate.admin.agents_file import add_agent_entry, lock_folder
     from sluicegate.admin.folder_cache import parse_folder
-    from sluicegate.admin.folder_sync import find_file
     from sluicegate.cli.operate.tokens import issue_token, print_access
     from sluicegate.infra.admin import list_agents
     from sluicegate.infra.plan.check import is_self_managed
     from sluicegate.policies.snapshot.load import read_folder
+    from sluicegate.policies.snapshot.single_file import find_written_file
 
     out = Output(as_json)
     settings = load_settings()
@@ -99,7 +99,7 @@ def add(
         active_entry = _find_entry(to_documents(state.active), agent) if state and state.active else None
         if active_entry is not None and public_key and active_entry["key"] != key:
             raise BadInput(f"agent `{agent}` has another key in the active policy; edit its entry, and publish that")
-        file = find_file(read_folder(folder), "agents")
+        file = find_written_file(read_folder(folder), "agents.yaml")
         added, has_shared_key = add_agent_entry(settings, folder, file, active_entry or entry)
         key_file = _make_key(settings, agent) if has_shared_key else None
         bundle = parse_folder(settings, read_folder(folder))

@@ -14,8 +14,9 @@ import os
 import signal
 import socket
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 from typer import Option
@@ -87,20 +88,46 @@ def up(
         given += [("--instances", text) for text in instances or ()]
         start_detached(out, settings.run_dir, [f"{name}={value}" for name, value in given if value])
         return
+    with hold_tenant(out, settings):
+        prepared = prepare_for_command(out, settings, policies, operator, prefer)
+        attend = partial(_attend, out, prepared)
+        run_services(out, prepared, counts, operator, attend, on_jobs_ready=partial(_print_first_ready, out, prepared))
+
+
+@contextmanager
+def hold_tenant(out: Output, settings: Settings) -> Iterator[None]:
+    """While the block runs, keep other commands from starting this tenant, and treat signals like Ctrl-C."""
     with _interrupt_on_signals(), lock_run_folder(settings.run_dir):
         record_start(settings)
-        prepared = prepare_for_command(out, settings, policies, operator, prefer)
-        try:
-            _run_services(out, prepared, counts, operator)
-        finally:
-            if prepared.broker is not None:
-                prepared.broker.stop()
+        yield
     with suppress(OSError):  # the disk of the log may be full
         out.say("stopped; the data is kept")
 
 
-def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int], operator: str) -> None:
-    """Run the services until interrupted."""
+def run_services(
+    out: Output,
+    prepared: PreparedTenant,
+    counts: dict[str, int],
+    operator: str,
+    attend: Callable[[Supervisor, Upkeep], None],
+    on_jobs_ready: Callable[[], None] = lambda: None,
+) -> None:
+    """Start the services, call ``attend`` until it is interrupted, and then stop the services and Kafka."""
+    try:
+        _supervise(out, prepared, counts, operator, attend, on_jobs_ready)
+    finally:
+        if prepared.broker is not None:
+            prepared.broker.stop()
+
+
+def _supervise(
+    out: Output,
+    prepared: PreparedTenant,
+    counts: dict[str, int],
+    operator: str,
+    attend: Callable[[Supervisor, Upkeep], None],
+    on_jobs_ready: Callable[[], None],
+) -> None:
     from sluicegate.admin.tokens import publish_pending_tokens
     from sluicegate.cli.operate.upkeep import Upkeep
     from sluicegate.infra.supervisor import NOTIFY, PROCESSORS, WEB, Supervisor
@@ -129,11 +156,9 @@ def _run_services(out: Output, prepared: PreparedTenant, counts: dict[str, int],
         supervisor.start()
         with out.show_progress(supervisor.describe_start):
             supervisor.wait_ready(later=False)
-            _print_first_ready(out, prepared)
+            on_jobs_ready()
             supervisor.wait_ready()
-        upkeep = Upkeep(out, prepared, supervisor, operator)
-        _print_all_ready(out, prepared, supervisor)
-        _monitor(out, prepared, supervisor, upkeep)
+        attend(supervisor, Upkeep(out, prepared, supervisor, operator))
     except KeyboardInterrupt:
         with suppress(OSError):
             out.say("stopping")
@@ -242,16 +267,14 @@ def _print_first_ready(out: Output, prepared: PreparedTenant) -> None:
     out.say(f"agent API: {resolve_api_url(settings)}; `sluicegate agents token NAME` prints what an agent needs")
 
 
-def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) -> None:
+def describe_ready(out: Output, prepared: PreparedTenant, supervisor: Supervisor) -> dict[str, Any]:
+    """Warn of what does not work, and return the document that tells other commands about this tenant."""
     from sluicegate.admin.tokens import resolve_api_url
-    from sluicegate.processors.clickhouse.service import ENDPOINT_FILE, TOKEN_FILE
+    from sluicegate.processors.clickhouse.service import ENDPOINT_FILE
     from sluicegate.streams.process.listening import read_web_address
 
     settings, activated = prepared.settings, prepared.activated
-    web_url, api_url = read_web_address(settings.run_dir), resolve_api_url(settings)
-    out.say(f"web UI: {web_url}; `sluicegate reviewers login NAME` prints a link to log in")
-    registry_url, clickhouse_url = f"{api_url}/registry", None
-    out.say(f"schema registry: {registry_url}")
+    api_url, clickhouse_url = resolve_api_url(settings), None
     # A projector listens even while its ClickHouse server is unavailable, because other projectors need its hashes.
     projectors = [state for state in supervisor.status() if state.name == "projector" and settings.clickhouse_dsn]
     if all(_fetch_health(state, settings.metrics_host).get("has_clickhouse", True) for state in projectors):
@@ -262,15 +285,11 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         if not log.exists():  # By default, the projector shares the key service's process and its log.
             log = log.with_name("keys.0.log")
         out.note(f"warning: ClickHouse does not answer; Sluicegate keeps trying, and jobs are not affected; see {log}")
-    else:
-        out.say(f"ClickHouse: {clickhouse_url}; user auditor, with the password in {settings.run_dir / TOKEN_FILE}")
     if activated.awaiting:
         name = activated.awaiting
         out.note(f"{name} is proposed, not active: people must sign it off with `sluicegate policy sign-off {name}`")
     warn_of_loss(out, settings, prepared.loss)
-    example = "; sluicegate job submit job.report.read --as researcher --wait 5"
-    out.suggest(f"in another terminal: sluicegate tail{example if 'researcher' in prepared.policy.agents else ''}")
-    document = {
+    return {
         "ready": True,
         "pid": os.getpid(),
         "version": get_installed_version(),
@@ -278,17 +297,31 @@ def _print_all_ready(out: Output, prepared: PreparedTenant, supervisor: Supervis
         "bootstrap": settings.servers,
         "run_dir": str(settings.run_dir),
         "policy_snapshot": activated.snapshot,
-        "page": web_url,
+        "page": read_web_address(settings.run_dir),
         "api": api_url,
-        "schema_registry": registry_url,
+        "schema_registry": f"{api_url}/registry",
         "clickhouse": clickhouse_url,
         "processes": {
             f"{state.name}.{state.instance}": {"pid": state.pid, "health_port": state.health_port, "log": state.log}
             for state in supervisor.status()
         },
     }
-    write_ready_document(settings.run_dir, document)
+
+
+def _attend(out: Output, prepared: PreparedTenant, supervisor: Supervisor, upkeep: Upkeep) -> None:
+    """Print the addresses, and keep the tenant running until interrupted."""
+    from sluicegate.processors.clickhouse.service import TOKEN_FILE
+
+    document, password_file = describe_ready(out, prepared, supervisor), prepared.settings.run_dir / TOKEN_FILE
+    out.say(f"web UI: {document['page']}; `sluicegate reviewers login NAME` prints a link to log in")
+    out.say(f"schema registry: {document['schema_registry']}")
+    if document["clickhouse"] is not None:
+        out.say(f"ClickHouse: {document['clickhouse']}; user auditor, with the password in {password_file}")
+    example = "; sluicegate job submit job.report.read --as researcher --wait 5"
+    out.suggest(f"in another terminal: sluicegate tail{example if 'researcher' in prepared.policy.agents else ''}")
+    write_ready_document(prepared.settings.run_dir, document)
     out.print_json(document)
+    _monitor(out, prepared, supervisor, upkeep)
 
 
 def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, upkeep: Upkeep) -> None:
@@ -306,12 +339,17 @@ def _monitor(out: Output, prepared: PreparedTenant, supervisor: Supervisor, upke
     while True:
         time.sleep(POLL_SEC)
         upkeep.run_once()
-        for process in supervisor.status():
-            label = f"{process.name}.{process.instance}"
-            status_text = f"{process.state}, restarted {process.restarts} times"
-            if last_status.setdefault(label, status_text) != status_text:
-                last_status[label] = status_text
-                out.note(f"{label}: {status_text}, last exit {process.exit_code}; its log is {process.log}")
+        report_changes(out, supervisor, last_status)
+
+
+def report_changes(out: Output, supervisor: Supervisor, last_status: dict[str, str]) -> None:
+    """Print a line for each process whose state differs from that in ``last_status``, and update it there."""
+    for process in supervisor.status():
+        label = f"{process.name}.{process.instance}"
+        status_text = f"{process.state}, restarted {process.restarts} times"
+        if last_status.setdefault(label, status_text) != status_text:
+            last_status[label] = status_text
+            out.note(f"{label}: {status_text}, last exit {process.exit_code}; its log is {process.log}")
 
 
 def _build_status_table(states: list[ProcessState], host: str) -> Table:
@@ -368,6 +406,7 @@ def prepare_for_command(
     jobs_per_sec: int | None = None,
 ) -> PreparedTenant:
     """Call `prepare` for `up` and `init`. A default folder that is built in or gone never replaces the policy."""
+    from sluicegate.admin.development import end_development
     from sluicegate.admin.ownership import check_owns_tenant
     from sluicegate.admin.partitions import choose_partitions
     from sluicegate.admin.prepare import check_run_dir, prepare
@@ -382,6 +421,7 @@ def prepare_for_command(
     elif not folder_option and prefer is None and is_gone(settings, folder):
         out.note(f"warning: the policy folder `{folder}` is gone or empty; name its new place with --policies")
         prefer = "active"
+    end_development(settings, out)
     unless = " unless a policy is already active" if prefer == "active" else ""
     out.say(f"starting in {settings.run_dir}, policies from {folder}{unless}")
     return prepare(settings, folder, operator, prefer=prefer, out=out)

@@ -186,6 +186,7 @@ class Entry:
             ended=request.ended,
             approved_by=tuple(request.approved_by),
             excluded=(*request.excluded, *(opened.step_approvers if opened else ())),
+            confirmer=request.confirmer,
             category=request.category,
             tier=(None if opened is None else opened.tier) or request.tier or "high",
             on_timeout=request.on_timeout or "deny",

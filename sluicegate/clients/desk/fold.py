@@ -219,6 +219,7 @@ class DeskFold(RequestsView):
             if state.opened_event.may_be_probe
             and (
                 (asked := state.request) is None
+                or reader == asked.confirmer
                 or reader not in (asked.agent_owner, asked.on_behalf_of, *asked.excluded)
             )
         }

@@ -233,6 +233,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """For the review of a finished job: who approved it. They may not review it."""
     excluded: tuple[str, ...] = ()
     """People who may not decide this, besides the agent's owner and the person it acts for."""
+    confirmer: str | None = None
+    """In `sluicegate dev`: the developer, who may confirm this in the web UI although it is their own agent's work."""
     category: str | None = None
     tier: RiskTier = "high"
     """The risk tier."""

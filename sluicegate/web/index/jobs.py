@@ -129,6 +129,8 @@ UPDATE jobs SET attempts = :attempt, granted_ms = coalesce(granted_ms, :at_ms),
     basis = CASE WHEN :is_repeat THEN basis WHEN :basis = 'reviewers' THEN 'person'
         WHEN :basis = 'user' THEN iif(is_confirmed, 'confirmed', 'prompted') ELSE :basis END
 WHERE id = :job"""
+CONFIRMED: Final = "confirm"
+"""In the table `verdicts`, a developer's yes to their own agent's job. It never counts as `approve`."""
 _OPENED_COLUMNS: Final = "request_id, kind, agent, job_id, submission_seq, queue, opened_ms"
 _ENDED: Final = "UPDATE jobs SET ended_ms = ?, ended_by = ?, ended_reason = ? WHERE id = ?"
 
@@ -286,7 +288,7 @@ def _take_from_model(db: Connection, event: RequestPassedOn | VerdictAccepted) -
 
 def _on_verdict_accepted(db: Connection, event: VerdictAccepted) -> None:
     _take_from_model(db, event)  # somebody who knows its id can decide a request before the model does
-    columns = (event.verdict, event.reason, event.choice, ", ".join(event.edited))
+    columns = (CONFIRMED if event.is_own_work else event.verdict, event.reason, event.choice, ", ".join(event.edited))
     db.execute(
         "INSERT INTO verdicts VALUES (?,?,?,?,?,?,?)", (event.request_id, event.approver_id, event.at_ms, *columns)
     )

@@ -60,7 +60,8 @@ class JobRow(msgspec.Struct, kw_only=True):
     ``basis`` is what let it run: `person`, `policy`, `observe`, `permit`, `emergency` or `timeout`; `confirmed` by its
     user, or `prompted` while nothing shows that they said yes; `user_permit` if their earlier confirmation covered it;
     empty if it was never permitted. ``request_id`` is the request or permit behind that, and ``basis_ms`` the time of
-    the grant. The basis is `model` if a model approved the job, which never counts as a person.
+    the grant. The basis is `model` if a model approved the job, which never counts as a person, and `developer`
+    if the agent's own developer confirmed it.
 
     ``asks``, ``bases`` and ``approved_by`` equal `asks`, `basis` and `approvers` of the auditors' view `jobs`.
     """

@@ -20,6 +20,7 @@ import msgspec
 from sluicegate.processors.base.context import PAYLOAD_ERASED
 from sluicegate.schemas.ids import NOT_A_PERSON
 from sluicegate.web.index.job_details import JobDetails
+from sluicegate.web.index.jobs import CONFIRMED
 from sluicegate.web.jobs.records import AuditRecords
 from sluicegate.web.site import ui_text
 from sluicegate.web.site.job_text import BASIS_LABELS, DECISIONS, OUTCOMES, TONES
@@ -120,6 +121,8 @@ def _describe_reviews(details: JobDetails, name_of: Callable[[str], str]) -> Ite
         name = name_of(verdict["person"])
         approved = verdict["verdict"] == "approve"
         heading = _("Approved by {name}", name=name) if approved else _("Denied by {name}", name=name)
+        if verdict["verdict"] == CONFIRMED:
+            approved, heading = True, _("{name} confirmed their own agent's work", name=name)
         if verdict["choice"]:
             heading = f"{name}: {ui_text.get_outcome_label(verdict['choice'])}"
         text = _("Changed in the payload: {paths}", paths=verdict["edited"]) if verdict["edited"] else ""
@@ -136,16 +139,18 @@ def _describe_hold_and_grant(details: JobDetails) -> Iterator[TimelineEntry]:
             reason = _("Paused: {scope}", scope=job.held_by)
         yield TimelineEntry(job.held_ms, _("On hold"), "wait", reason)
     has_permit = job.basis in ("permit", "user_permit")
-    is_unapproved = job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted", "model")
+    is_unapproved = job.basis in ("observe", "emergency", "timeout", "confirmed", "prompted", "model", "developer")
     about_intent = (request for request in details.requests if request["kind"] == "intent")
     deciders = [request["ended_by"] or "" for request in about_intent if request["outcome"] == "approved"]
     has_person = any(not decider.startswith(NOT_A_PERSON) for decider in deciders)
+    is_own = job.basis == "developer"
+    unapproved = N_("No independent person approved this job.") if is_own else N_("No person approved this job.")
     if job.basis_ms and (has_permit or is_unapproved):
         yield TimelineEntry(
             job.basis_ms,
             _(BASIS_LABELS[job.basis]),
             "wait",
-            "" if has_person else _("No person approved this job."),
+            "" if has_person else _(unapproved),
             request_id=job.request_id if job.basis == "model" else None,
             permit_id=job.request_id if has_permit else None,
         )

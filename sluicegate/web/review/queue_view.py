@@ -15,7 +15,13 @@ from typing import Final
 import msgspec
 
 from sluicegate.clients.desk.request import Request, is_model_sign_off
-from sluicegate.policies.people.offers import can_decide, can_decide_alone, has_free_claim_slot, list_claimable
+from sluicegate.policies.people.offers import (
+    can_decide,
+    can_decide_alone,
+    has_free_claim_slot,
+    is_barred,
+    list_claimable,
+)
 from sluicegate.policies.people.thresholds import list_named_groups
 from sluicegate.streams.views.reviewers import Delegation
 from sluicegate.web.site.language import _
@@ -84,13 +90,14 @@ class QueueView:
         person = self._person.id
         if not self._person.may("decide"):
             return _("you can read but not decide")
-        if person == request.agent_owner:
+        is_involved = is_barred(request, person)
+        if is_involved and person == request.agent_owner:
             return _("you own this agent, so somebody else must decide")
-        if person == request.on_behalf_of:
+        if is_involved and person == request.on_behalf_of:
             return _("the agent is acting on your behalf, so somebody else must decide")
         if self._is_flagged and is_model_sign_off(request):
             return _("you are flagged, so somebody else must sign off this model")
-        if person in request.approved_by or person in request.excluded:
+        if is_involved:
             return _("you were involved earlier, so somebody else must decide")
         if any(person in (vote.person, vote.acting_for) for vote in request.votes):
             return _("you have already decided; the request needs one more person")

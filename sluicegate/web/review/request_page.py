@@ -34,6 +34,7 @@ from sluicegate.web.site import ui_text
 from sluicegate.web.site.language import _
 from sluicegate.web.site.outbox import PENDING_STATES
 from sluicegate.web.site.permit_form import PermitOffer, collect_values, describe_conversation_permit
+from sluicegate.web.site.project import list_tool_choices, load_project_status
 from sluicegate.web.site.request_context import HttpError, Notice, RequestContext, log
 from sluicegate.web.site.traces import load_request_trace
 
@@ -259,11 +260,15 @@ def render_request_page(
         too_large=too_large,
         limits=limits,
         more_limits=extra,
-        answers=ui_text.list_answer_buttons(request),
+        is_own_work=request.confirmer == ctx.me.id,
+        tool_choices=[] if ctx.is_partial else list_tool_choices(ctx, load_project_status(ctx), request),
+        answers=ui_text.list_answer_buttons(request, ctx.me.id),
         colleagues={person: name for person, name in ctx.policy.names.items() if person != ctx.me.id},
         form_values={**_EMPTY_FORM, **form_values},
         offer=get_offer(request),
-        conversation_sentence="" if too_large else describe_conversation_permit(request, _),
+        conversation_sentence=""
+        if too_large or request.confirmer == ctx.me.id
+        else describe_conversation_permit(request, _),
         confirmation=confirmation,
         trace=None if ctx.is_partial else load_request_trace(ctx, request),
         notice=notice or ctx.notice,

@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from sluicegate.admin.active_policy import check_size, compare_with_active, to_bundle, to_snapshot
 from sluicegate.admin.commands import REFUSAL_ADVICE
-from sluicegate.admin.folder_sync import get_pending_proposal
+from sluicegate.admin.folder_sync import FolderSync, get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
 from sluicegate.admin.pools import provide_pools
-from sluicegate.admin.prepare import add_keys_to_bundle
+from sluicegate.admin.prepare import add_keys_to_bundle, read_bundle
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.admin.sign_off import check_signers
 from sluicegate.clients.operator import CommandFields, CommandResult, Operator, listen_for_acks
@@ -132,11 +132,19 @@ class KafkaPolicyPublisher:
                 )
 
             result = self._send(write, operator=person)
+            self._record_if_folder(state, change.after)
             return self._build_result(
                 result, snapshot, lambda pending: pending.command_id == result.command_id, warnings
             )
         finally:
             self._publish_lock.release()
+
+    def _record_if_folder(self, state: ControlState, published: Bundle) -> None:
+        """If the policy folder is what was published, record that, so that its next edit is no conflict."""
+        with suppress(SluicegateError):
+            folder = resolve_policy_folder(self._settings)
+            if read_bundle(self._settings, folder).snapshot_digest == published.snapshot_digest:
+                FolderSync(self._settings, state, folder, published).record_published()
 
     def get_proposal(self) -> PendingProposal | None:
         state = self._control.latest

@@ -7,6 +7,7 @@ let tests build it without Kafka.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol
 
 import msgspec
@@ -143,6 +144,8 @@ class AppState(msgspec.Struct, kw_only=True):
     """The address at which browsers reach the web UI."""
     slack_clicks: SlackClickHandler | None = None
     """Handles clicks on Slack messages, where Slack is set up."""
+    project_folder: Path | None = None
+    """The policy folder that `sluicegate dev` watches; None in any other tenant."""
     clock: Callable[[], int] = now_ms
 
     def __post_init__(self) -> None:

@@ -56,6 +56,7 @@ BASIS_LABELS: Final = {
     "user_permit": N_("Covered by an earlier confirmation of the agent's own user"),
     "confirmed": N_("Confirmed by the agent's own user"),
     "prompted": N_("The agent's own user was prompted to confirm"),
+    "developer": N_("Confirmed by the agent's own developer"),
     "emergency": N_("Let through by emergency access"),
     "timeout": N_("Let through because nobody answered in time"),
     "model": N_("Approved by a model"),

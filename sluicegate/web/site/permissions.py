@@ -20,7 +20,7 @@ from sluicegate.policies.documents.login import OidcEntry, WebHostEntry
 from sluicegate.policies.people.terms import AUDITOR, LEAD, DeskTerms
 from sluicegate.policies.snapshot.compile import CompiledPolicy, compile_bundle
 from sluicegate.policies.snapshot.load import Bundle, parse_published
-from sluicegate.schemas.ids import BY_MODEL
+from sluicegate.schemas.ids import BY_DEVELOPER, BY_MODEL
 from sluicegate.schemas.snapshot_parts import Parts
 from sluicegate.web.site.language import N_, _
 
@@ -110,6 +110,10 @@ class ActivePolicy:
         """Return a person's name, or their id if they are unknown. A model is named as a model."""
         if person_id.startswith(BY_MODEL):
             return _("Model {name}", name=person_id.removeprefix(BY_MODEL))
+        if person_id.startswith(BY_DEVELOPER):
+            return _(
+                "{name}, confirming their own agent's work", name=self.get_display_name(person_id.partition(":")[2])
+            )
         entry = self.desk.get_person(person_id)
         return person_id if entry is None else entry.name
 

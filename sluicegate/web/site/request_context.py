@@ -41,6 +41,7 @@ from sluicegate.web.site import ui_text
 from sluicegate.web.site.app_state import AppState
 from sluicegate.web.site.language import UserLocale, _, choose_locale, use_locale
 from sluicegate.web.site.permissions import MISSING_RIGHT_MESSAGES, Person, Right
+from sluicegate.web.site.project import load_project_status
 from sluicegate.web.site.rendering import render
 from sluicegate.web.site.uploads import parse_multipart
 
@@ -302,6 +303,7 @@ class RequestContext:
             now_ms=self.now_ms,
             current_path=self.request.url.path,
             policy=self.policy,
+            project=load_project_status(self),
             tenant=self.app_state.tenant,
             theme=theme if theme in THEMES else "",
             down_services=self.app_state.get_down_services() if self.person else (),

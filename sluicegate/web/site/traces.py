@@ -20,6 +20,7 @@ from urllib.parse import quote, urlencode
 from sluicegate.clients.desk.trace import TEXTS as OMISSIONS
 from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.schemas.errors import SluicegateError
+from sluicegate.schemas.tool_definitions import NEW_TOOL_KEY
 from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
 from sluicegate.streams.keys.traces import SECOND_REVIEW, Trace, TraceCall
 from sluicegate.web.site import job_text
@@ -161,6 +162,7 @@ def parse_context(context: str | None) -> StatedCase:
     if not isinstance(value, dict):
         return StatedCase(has_more=context is not None)
     reason = value.pop("reason") if isinstance(value.get("reason"), str) else ""
+    value.pop(NEW_TOOL_KEY, None)  # the proposal for a new tool shows what matters of it
     names = value.get("agents")
     is_chain = isinstance(names, list) and all(isinstance(name, str) for name in names)
     return StatedCase(reason, tuple(value.pop("agents")) if is_chain else (), bool(value))

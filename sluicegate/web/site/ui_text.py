@@ -279,8 +279,8 @@ _AUDIT_BUTTONS: Final = (
 )
 
 
-def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
-    """Return the buttons with which a request can be decided."""
+def list_answer_buttons(request: Request, person: str = "") -> tuple[AnswerButton, ...]:
+    """Return the buttons with which a person can decide a request."""
     match request.kind:
         case "output":
             return tuple(
@@ -306,7 +306,8 @@ def list_answer_buttons(request: Request) -> tuple[AnswerButton, ...]:
             return _SECOND_REVIEW_BUTTONS
         case _ if request.run_by_agent:
             effect = N_("The agent may run the job once, and is told these limits.")
-            return (AnswerButton("approve", N_("Approve"), effect, is_primary=True), *_INTENT_BUTTONS[1:])
+            label = N_("Confirm") if request.confirmer == person else N_("Approve")
+            return (AnswerButton("approve", label, effect, is_primary=True), *_INTENT_BUTTONS[1:])
         case _:
             return _INTENT_BUTTONS
 
@@ -407,6 +408,7 @@ _HISTORY_TEXTS: Final = {
     "move": N_("Moved to {queue}, which has more capacity"),
     "recommend": N_("{name} made a recommendation"),
     "approve": N_("{name} approved"),
+    "confirm": N_("{name} confirmed their own agent's work"),
     "deny": N_("{name} denied"),
     "view": N_("{name} viewed the masked parts"),
     "second_review": N_("Sampled for a second review"),

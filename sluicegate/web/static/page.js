@@ -442,3 +442,6 @@ on("DOMContentLoaded htmx:afterSwap", (event) => {
 });
 setInterval(tick, 1000);
 }
+
+// `sluicegate dev` opens its link with this fragment. Other links wait for a click, because a chat may preview them.
+if (location.hash === "#continue") $("#link-login")?.requestSubmit();

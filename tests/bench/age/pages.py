@@ -40,6 +40,7 @@ NOT_ABOUT_THE_LOG: Final = {
     "/policy/proposal.zip": "the files that `/policy/proposal` shows",
     "/api/openapi.json": "static",
     "/audit": "a form",
+    "/project": "exists only in a tenant of `sluicegate dev`",
     "/audit/report": "the report of `audit report`, which has its own check",
     "/audit/report.css": "static",
 }

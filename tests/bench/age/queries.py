@@ -86,6 +86,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
         [policy.REFUND_RULE, policy.REFUND_REASON, subject.known.find_job("approved").reviewer, VERDICT_REASON]
     ],
     "approver_id = agent_owner": lambda _: [],
+    "FROM trace_viewed": lambda _: [],
     "FROM approvers": lambda _: [[person, "policy"] for person in sorted(policy.PEOPLE)],
     "has(references,": _expect_order,
     "FROM reconciliation": lambda subject: [[1, len(subject.known.list_others("garbage")), 0]],

@@ -147,7 +147,7 @@ def test_a_key_that_a_person_gets_is_recorded_first(world: KeyServiceWorld, monk
     for request_id in ("q", "r", "r"):
         world.code(ROSA, key_of("j"), request_id=request_id)
     world.keyring(KEN, request_id="r", records_looks=True).leaf(key_of("j"))
-    issued = [(event.person, event.request_id, event.records_looks) for event in world.log.issued]
+    issued = [(one.person, one.request_id, getattr(one, "records_looks", None)) for one in world.log.issued]
     assert issued == [("rosa", "r", False), ("ken", "r", True)]
 
     def fail(_: object) -> None:

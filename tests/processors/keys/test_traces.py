@@ -56,13 +56,13 @@ def has_content(call: TraceCall) -> bool:
 def test_a_reviewer_reads_the_earlier_calls_as_the_agent_got_them(world: Case, tmp_path: Path, order: int) -> None:
     """The reviewer could not read these jobs otherwise. The index may read the Kafka topics in any order."""
     world.traces = WorldTraces(world, tmp_path, CallStore.topics[::order])
-    order_id = world.call(READ, {"order": "o-7"}, {"item": "lamp\u202e", "iban": IBAN}, words="Refund my lamp")
+    order_id = world.make_call(READ, {"order": "o-7"}, {"item": "lamp\u202e", "iban": IBAN}, words="Refund my lamp")
     paid = world.refund(GOOD | {"details": {"note": "private"}}, correlation_id="chat")
-    world.call(READ, {"order": "o-8"}, {"token": "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"})
-    world.call(READ, {"order": "elsewhere"}, {}, correlation_id="chat-2")
+    world.make_call(READ, {"order": "o-8"}, {"token": "ghp_" + "a1B2c3D4e5F6g7H8i9J0k1L2m3N4o5P6q7R8"})
+    world.make_call(READ, {"order": "elsewhere"}, {}, correlation_id="chat-2")
     asked = world.hold()
     world.advance(1)
-    world.call(READ, {"order": "later"}, {})
+    world.make_call(READ, {"order": "later"}, {})
     read, refund, held = world.read_trace(asked).calls
     assert (read.job_id, read.state, read.user_request) == (order_id, "succeeded", "Refund my lamp")
     assert (read.arguments, read.result) == ('{"order": "o-7"}', '{"item": "lamp\\u202e", "iban": "[REDACTED]"}')
@@ -88,11 +88,16 @@ def test_an_earlier_call_shows_its_edit_and_its_current_state(world: Case) -> No
 @pytest.mark.parametrize("way", ["contract", "rule", "role"])
 def test_a_job_that_is_routed_to_other_people_stays_hidden(tmp_path: Path, way: str, state: str) -> None:
     """A rule routes only the jobs that it holds. A later policy without the route opens no request to others."""
-    people = {"rule": {"route": "managers"}, "role": {"thresholds": [{"approve": 1, "from": ["managers"]}]}}
+    people: dict[str, Any] = {
+        "rule": {"route": "managers"},
+        "role": {"thresholds": [{"approve": 1, "from": ["managers"]}]},
+    }
     holds = rule("hr", "require_approval", topic=HR, **people.get(way, {}))
     routes = contract(*[({"topics": [HR]}, "managers")] * (way == "contract"))
     world = Case(tmp_path, first_rules=[] if state == "allowed" else [holds], contract=routes)
-    secret = world.call(HR, {"person": "eve"}, {"salary": 90_000} if state == "allowed" else None, words="Her salary?")
+    secret = world.make_call(
+        HR, {"person": "eve"}, {"salary": 90_000} if state == "allowed" else None, words="Her salary?"
+    )
     if state in ("approved", "denied"):
         world.decide(secret, "approve" if state == "approved" else "deny", "mona")
     asked = world.hold()
@@ -115,7 +120,7 @@ def test_a_request_for_two_queues_does_not_open_the_jobs_of_one_to_the_other(tmp
     """Carl decides for the clerks, and must not read what only the managers may."""
     both = {"rules": [rule("managers-too", "require_approval", {"amount_usd_above": 100}, route="managers")]}
     world = Case(tmp_path, contract=contract(({"topics": [HR]}, "managers")), second=both)
-    secret, asked = world.call(HR, {}, {}), world.hold()
+    secret, asked = world.make_call(HR, {}, {}), world.hold()
     assert [world.list_omissions(asked, person)[secret] for person in ("carl", "mona")] == ["other_queue", None]
 
 
@@ -130,7 +135,7 @@ def test_a_request_for_two_queues_does_not_open_the_jobs_of_one_to_the_other(tmp
 def test_only_the_calls_of_the_same_user_have_content(world: Case, user: EndUser, expected: dict[str, Any]) -> None:
     """All of them use the same conversation id. An agent cannot read Ann's calls by claiming to act for her."""
     users = {"ann": ANN, "bob": BOB, "claimed": EndUser("ann"), "nobody": NO_USER}
-    names = {world.acting_for(owner).call(READ, {"of": name}, {}): name for name, owner in users.items()}
+    names = {world.acting_for(owner).make_call(READ, {"of": name}, {}): name for name, owner in users.items()}
     calls = world.read_trace(world.acting_for(user).hold()).calls
     assert {names[call.job_id]: call.omission for call in calls} == expected
     assert [has_content(call) for call in calls] == [call.omission is None for call in calls]
@@ -152,7 +157,7 @@ def test_a_parent_of_another_agent_is_shown_only_for_the_same_authenticated_user
     world: Case, owner: EndUser, user: EndUser, conversation: str, names_parent: bool, is_shown: bool
 ) -> None:
     """The same holds in the other direction, for the parent's agent."""
-    parent = world.acting_for(owner).call(READ, {"plan": "secret"}, {}, agent="other", correlation_id=conversation)
+    parent = world.acting_for(owner).make_call(READ, {"plan": "secret"}, {}, agent="other", correlation_id=conversation)
     child = world.acting_for(user).hold(parents=[f"job:other/{parent}"] * names_parent)
     assert world.list_omissions(child) == ({parent: None} if is_shown else {})
     later = world.acting_for(owner).hold(agent="other", correlation_id=conversation)
@@ -167,9 +172,9 @@ def test_a_step_shows_its_run_and_its_starters_conversation(tmp_path: Path) -> N
     }
     flow = {"name": "flow", "trigger": "go", "steps": steps}
     world = Case(tmp_path, rules=[*RULES[:-1], rule("mail", "require_approval", topic=MAIL), ALLOW_REST], flow=flow)
-    before = world.call(READ, {}, {})
-    world.call("job.workflow.flow", {}, None, agent="other")  # another agent, with the same conversation id
-    call = world.call("job.workflow.flow", {"subject": "Hi", "body": "Hello"}, None)
+    before = world.make_call(READ, {}, {})
+    world.make_call("job.workflow.flow", {}, None, agent="other")  # another agent, with the same conversation id
+    call = world.make_call("job.workflow.flow", {"subject": "Hi", "body": "Hello"}, None)
     run_id = world.last("workflow.runs", ev.RunStarted).run_id
     find, mail = f"{run_id}/find/1", f"{run_id}/mail/1"
     world.work(find, {"iban": IBAN})
@@ -183,9 +188,9 @@ def test_a_step_shows_its_run_and_its_starters_conversation(tmp_path: Path) -> N
 
 def test_only_a_reader_of_the_request_or_of_everything_gets_a_trace(world: Case) -> None:
     """A job's trace ends with the job itself. An allowed job has no request, so only an auditor reads it."""
-    read, asked = world.call(READ, {"order": "o-7"}, {"item": "lamp"}), world.hold()
+    read, asked = world.make_call(READ, {"order": "o-7"}, {"item": "lamp"}), world.hold()
     request_id = world.request(asked).request_id
-    refused = [
+    refused: list[tuple[str, dict[str, Any]]] = [
         ("mona", {"request_id": request_id}),
         ("carl", {"request_id": "x"}),
         ("mona", {"job": world.name_job(asked)}),
@@ -201,7 +206,7 @@ def test_only_a_reader_of_the_request_or_of_everything_gets_a_trace(world: Case)
 
 def test_an_erasure_reaches_the_trace(world: Case) -> None:
     """The index still has the job's ciphertext."""
-    erased, kept = (world.call(READ, {"order": "o-7"}, {"item": "lamp"}, words="My lamp") for _ in range(2))
+    erased, kept = (world.make_call(READ, {"order": "o-7"}, {"item": "lamp"}, words="My lamp") for _ in range(2))
     asked = world.hold()
     assert world.list_omissions(asked) == {erased: None, kept: None}
     world.erase(erased)
@@ -222,7 +227,7 @@ def test_an_agent_cannot_plant_text_in_another_agents_call(world: Case) -> None:
 
 def test_a_copied_envelope_of_another_job_is_not_opened(world: Case) -> None:
     """The key service has all keys, so it must not decrypt whatever a record names."""
-    job, asked = world.call(READ, {}, None), world.hold()
+    job, asked = world.make_call(READ, {}, None), world.hold()
     foreign = world.keys.seal(b'"secret"', bytes(16), job_key(TENANT, "other", world.log.clock_ms, "x").text)
     store = world.traces.follow()
     record = next(one for one in world.log.records("job.intents") if job.encode() in one.value)
@@ -235,7 +240,7 @@ def test_a_copied_envelope_of_another_job_is_not_opened(world: Case) -> None:
 @pytest.mark.parametrize(("size", "page_sizes"), [(1, [20, 20, 5]), (60_000, [7] * 6 + [3])])
 def test_a_long_conversation_comes_in_pages(world: Case, size: int, page_sizes: list[int]) -> None:
     """No call is left out or repeated, although they all have the same time."""
-    jobs = [world.call(READ, {"text": "x" * size}, None) for _ in range(45)]
+    jobs = [world.make_call(READ, {"text": "x" * size}, None) for _ in range(45)]
     asked = world.hold()
     pages = [world.read_trace(asked)]
     while pages[-1].older:
@@ -248,7 +253,7 @@ def test_a_long_conversation_comes_in_pages(world: Case, size: int, page_sizes: 
 
 def test_the_index_is_limited_in_size_and_age(world: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without its texts a call is still listed, so a flood cannot make it look as if nothing had happened."""
-    read, asked = world.call(READ, {}, {}), world.hold()
+    read, asked = world.make_call(READ, {}, {}), world.hold()
     store = world.traces.follow()
     monkeypatch.setattr(call_index, "STORE_BYTES_MAX", 0)
     store.maintain(world.log.clock_ms + 1, 0)
@@ -259,7 +264,7 @@ def test_the_index_is_limited_in_size_and_age(world: Case, monkeypatch: pytest.M
 
 def test_each_view_is_recorded_and_a_model_gets_none(world: Case) -> None:
     """The record names only the jobs whose content the person has got."""
-    read, _hidden = world.call(READ, {}, {}), world.acting_for(BOB).call(READ, {}, {})
+    read, _hidden = world.make_call(READ, {}, {}), world.acting_for(BOB).make_call(READ, {}, {})
     request_id, events = world.request(world.acting_for(NO_USER).hold()).request_id, MemoryKeyLog([])
     manager = KeyManager(world.store, events, TENANT, b"m" * 32)
     manager.sync_if_changed()

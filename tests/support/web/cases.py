@@ -28,14 +28,14 @@ def submit_sofa_case(folder: Path) -> tuple[CaseWorld, str]:
     world = CaseWorld(folder, contract=contract(({"topics": [HR]}, "managers")))
     world.acting_for(ANN)
     orders = [{"id": "o-6", "item": "lamp", "total": 64}, {"id": "o-5", "item": "rug", "total": 210}]
-    world.call("job.shop.list_orders", {"customer": "ann"}, {"orders": orders}, WORDS)
+    world.make_call("job.shop.list_orders", {"customer": "ann"}, {"orders": orders}, WORDS)
     world.advance(2)
-    world.call(HR, {"person": "ann"}, {"salary": 90_000}, WORDS)
+    world.make_call(HR, {"person": "ann"}, {"salary": 90_000}, WORDS)
     world.advance(2)
-    world.call(READ, {"order": "o-7"}, {"order": "o-7", "item": "sofa", "total": 6400, "paid_from": IBAN}, WORDS)
+    world.make_call(READ, {"order": "o-7"}, {"order": "o-7", "item": "sofa", "total": 6400, "paid_from": IBAN}, WORDS)
     world.advance(3)
     context = {"reason": "The sofa arrived broken.", "agents": ["supervisor", "refunds"]}
-    job = world.call(REFUND, {"order": "o-7"}, None, WORDS, context)
+    job = world.make_call(REFUND, {"order": "o-7"}, None, WORDS, context)
     world.answer(job, GOOD | {"amount_usd": 6400})
     return world, job
 

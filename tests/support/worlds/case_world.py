@@ -21,7 +21,7 @@ ALLOW_REST: Final = rule("rest", "allow", topic="job.*")
 TEAMS: Final = {"clerks": ["carl", "cleo"], "managers": ["mona", "cleo"], "compliance": ["tess"]}
 
 
-class CaseWorld(LookupWorld, UserWorld):
+class CaseWorld(LookupWorld, UserWorld):  # type: ignore[misc]  # `answer` and `pay` are those of the first
     """Clerks decide large refunds, and everything else is allowed. Cleo is also a manager, and Tess reads all."""
 
     def __init__(self, folder: Path, first_rules: Sequence[Json] = (), **documents: Any) -> None:
@@ -30,7 +30,9 @@ class CaseWorld(LookupWorld, UserWorld):
         super().__init__(folder, **{"rules": rules, "reviewers": reviewers} | documents)
         self.traces = WorldTraces(self, folder)
 
-    def call(self, topic: str, payload: Json, result: Any, words: str = "", context: Any = None, **fields: Any) -> str:
+    def make_call(
+        self, topic: str, payload: Json, result: Any, words: str = "", context: Any = None, **fields: Any
+    ) -> str:
         """Submit a job with the user's ``words``, and run it unless ``result`` is None."""
         job_id = self.new_id("job")
         key_id = job_key(TENANT, fields.get("agent", "deployer"), self.log.clock_ms, job_id).text

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import base64
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import jwt
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -44,7 +44,7 @@ class UserWorld(PermitWorld):
     user = NO_USER
     voucher: Signer | None = API
 
-    def acting_for(self, user: EndUser) -> UserWorld:
+    def acting_for(self, user: EndUser) -> Self:
         self.user = user
         return self
 
