@@ -9,10 +9,11 @@ nav:
       - Sluicegate: README.md
       - All pages: docs/README.md
   - Getting started:
+      - Gate your own agent: docs/getting-started/first-agent.md
       - Tutorial: docs/getting-started/tutorial.md
       - Change a rule: docs/getting-started/first-rule.md
       - Protect your coding agents: docs/getting-started/setup.md
-      - Gate an existing agent: docs/getting-started/existing-agent.md
+      - Gate an MCP server: docs/getting-started/existing-agent.md
   - Patterns:
       - Pre-execution approval: docs/patterns/approval.md
       - Exception-based escalation: docs/patterns/escalation.md

@@ -444,4 +444,4 @@ setInterval(tick, 1000);
 }
 
 // `sluicegate dev` opens its link with this fragment. Other links wait for a click, because a chat may preview them.
-if (location.hash === "#continue") $("#link-login")?.requestSubmit();
+if (location.hash === "#continue") document.querySelector("#link-login")?.requestSubmit();

@@ -48,7 +48,7 @@ def add_review(world: WatchedWorld) -> None:
     world.write_unsigned(KEY_EVENTS, "deployer", ev.KeysMade(agent_id="deployer", month=month, made_at_ms=1))
     issued = ev.KeyIssued(agent_id="deployer", request_id=request.request_id, person="ken", records_looks=False)
     world.write_unsigned(KEY_ISSUES, "deployer", issued)
-    viewed = ev.TraceViewed(agent_id="deployer", request_id=request.request_id, person="ken", jobs=["job:deployer/a"])
+    viewed = ev.TraceViewed(agent_id="deployer", request_id="", person="ken", jobs=["job:deployer/asked"], nonce="n")
     world.write_unsigned(KEY_ISSUES, "deployer", viewed)
     notice = ev.Notice(
         notice_id="n",
