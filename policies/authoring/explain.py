@@ -146,13 +146,14 @@ def explain(
     level: int | None = None,
     *,
     timeout_sec: int = 3_600,
+    tenant: str | None = None,
 ) -> Explanation:
     """Judge and explain an intent as if it were its agent's first. Facts in ``overrides`` replace its own.
 
     ``policy`` is the compiled ``bundle``. ``level`` is by default the agent's own. ``timeout_sec`` is the deadline when
-    no rule sets one.
+    no rule sets one. ``tenant`` is the tenant whose identifiers are no findings in outbound text.
     """
-    subject = build_subject_from_file(policy, intent, overrides, level=level)
+    subject = build_subject_from_file(policy, intent, overrides, level=level, tenant=tenant)
     judgement = policy.judge(subject)
     action = policy.get_action(intent.topic)
     title = None if action.title is None else action.title.render(intent.payload)
@@ -170,7 +171,7 @@ def explain(
             FactView(name, subject.facts[name], _get_fact_source(policy, action, name, overrides))
             for name in sorted(subject.facts)
         ),
-        findings=_list_findings(policy, intent, overrides),
+        findings=_list_findings(policy, intent, overrides, tenant),
         message=policy.get_message(judgement.rules, subject.facts) if RANKS[judgement.decision] >= _APPROVE else "",
         observed=None if judgement.observed is None else _to_view(judgement.observed),
         request=preview_request(policy, subject, judgement, timeout_sec),
@@ -182,14 +183,14 @@ def explain(
 
 
 def _list_findings(
-    policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue]
+    policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue], tenant: str | None
 ) -> tuple[FindingView, ...]:
     if not (paths := policy.get_action(intent.topic).outbound):
         return ()
     texts = collect_texts(list_fields(intent.payload, paths))
     return tuple(
         FindingView(one.kind, one.field, "" if one.start is None else texts.get(one.field, "")[one.start : one.end])
-        for one in inspect_file(policy, intent, overrides).outbound
+        for one in inspect_file(policy, intent, overrides, tenant).outbound
     )
 
 
@@ -237,6 +238,10 @@ def collect_notes(
     if intent.session.request and not action.request_from:
         notes.append("the action has no `request_from`, so the user's request makes no target known")
     notes += _iter_lookup_notes(action, intent, overrides)
+    notes += [
+        f"`{name}` depends on the time, so it is missing here; to set it, give the fact `{name}: true` or `false`"
+        for name in sorted(policy.get_time_windows(intent.topic).keys() - overrides.keys())
+    ]
     subject = build_subject_from_file(policy, intent, overrides, level=level)
     judgement = policy.judge(subject)
     unanswered = frozenset() if action.lookup is None else action.lookup.list_unanswered(subject.facts)

@@ -150,6 +150,11 @@ def review(
     return _review_by_rule(content, policy.find_rule(topic, audience), tenant, policy, keeps_call_tokens, background)
 
 
+def only_observe(enforced: Review, content: bytes) -> Review:
+    """Return the review in observe mode, which releases the content unchanged and records the ``enforced`` review."""
+    return Review(decision="ALLOW", rule=enforced.rule, document=content, classes=enforced.classes, observed=enforced)
+
+
 def review_step_output(
     content: bytes, *, topic: str, tenant: str | None, policy: OutputPolicy, background: Background = NO_BACKGROUND
 ) -> Review:

@@ -43,7 +43,7 @@ from sluicegate.policies.calls.targets import TargetList
 from sluicegate.policies.documents import models as docs
 from sluicegate.policies.documents.desk import ReviewerEntry
 from sluicegate.policies.documents.login import TicketSystemEntry, WebHostEntry
-from sluicegate.policies.documents.output import MESSAGE_TAG
+from sluicegate.policies.documents.output import MESSAGE_TAG, AudienceKind
 from sluicegate.policies.output.policy import OutputPolicy, parse_audience
 from sluicegate.policies.output.review import NO_BACKGROUND, UNREAD, Background, Review, review, review_step_output
 from sluicegate.policies.parsing.fields import DECISIONS
@@ -466,9 +466,19 @@ class CompiledPolicy:
             listed = TargetList(entry for name in names for entry in self._lists[name])
         return put_in_cache(self._target_lists, names, listed, RULE_CACHE_SIZE)
 
-    def review_output(self, content: bytes, topic: str, tenant: str, background: Background = NO_BACKGROUND) -> Review:
-        """Review the JSON output of a job as if review were enforced. Raises nothing."""
-        audience = parse_audience(self.get_action(topic).audience)
+    def review_output(
+        self,
+        content: bytes,
+        topic: str,
+        tenant: str,
+        background: Background = NO_BACKGROUND,
+        audience: AudienceKind | None = None,
+    ) -> Review:
+        """Review the JSON output of a job as if review were enforced, by default for its action's audience.
+
+        Raises nothing.
+        """
+        audience = audience or parse_audience(self.get_action(topic).audience)
         background = msgspec.structs.replace(background, contacts=self.contacts)
         return review(
             content, topic=topic, audience=audience, tenant=tenant, policy=self.output_policy, background=background

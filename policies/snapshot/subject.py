@@ -296,7 +296,9 @@ def build_subject(
     )
 
 
-def inspect_file(policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue]) -> Findings:
+def inspect_file(
+    policy: CompiledPolicy, intent: IntentDocument, overrides: Mapping[str, FactValue], tenant: str | None = None
+) -> Findings:
     """Call `inspect_payload` for an intent from a file.
 
     The lookup's answer is the intent's `lookup`, with the looked-up facts among ``overrides``. Without either, the
@@ -308,7 +310,9 @@ def inspect_file(policy: CompiledPolicy, intent: IntentDocument, overrides: Mapp
         answer = {**(intent.lookup or {}), **{name: overrides[name] for name in terms.kinds if name in overrides}}
         has_failed = intent.lookup is None and not answer
         looked_up = LookedUp(answer, has_failed, list_recipient_values(answer.get("recipient")))
-    return inspect_payload(policy, intent.topic, intent.agent_id, intent.payload, session, looked_up=looked_up)
+    return inspect_payload(
+        policy, intent.topic, intent.agent_id, intent.payload, session, looked_up=looked_up, tenant=tenant
+    )
 
 
 def build_subject_from_file(
@@ -318,11 +322,12 @@ def build_subject_from_file(
     *,
     level: int | None = None,
     computed: Mapping[str, FactValue] | None = None,
+    tenant: str | None = None,
 ) -> Subject:
-    """Return the subject of an intent from a file; the arguments are those of `assemble_subject`."""
+    """Return the subject of an intent from a file; the arguments are those of `assemble_subject` and `inspect_file`."""
     return assemble_subject(
         policy,
-        inspect_file(policy, intent, overrides),
+        inspect_file(policy, intent, overrides, tenant),
         topic=intent.topic,
         agent_id=intent.agent_id,
         risk_tags=intent.risk_tags,

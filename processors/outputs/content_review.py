@@ -19,7 +19,7 @@ import msgspec
 
 from sluicegate.policies.output.customers import Customer
 from sluicegate.policies.output.redaction import HELD
-from sluicegate.policies.output.review import UNREAD_REVIEW, Background, Review
+from sluicegate.policies.output.review import UNREAD_REVIEW, Background, Review, only_observe
 from sluicegate.policies.parsing.json_paths import ROOT
 from sluicegate.policies.snapshot.compile import CompiledPolicy
 from sluicegate.processors.base.context import ERASED_REASON, PAYLOAD_ERASED
@@ -122,7 +122,7 @@ def _review(ctx: OutputsContext, event: Output, content: bytes, attempt: Attempt
         if (action := get_own_action(ctx, attempt)).result_scanners or action.customer_keys:
             review = _hold(review, review.rule, _TOO_LARGE)
     if policy.is_review_observed(attempt.reviewed_as or attempt.topic, attempt.reader_id or event.agent_id):
-        return Review(decision="ALLOW", rule=review.rule, document=content, classes=review.classes, observed=review)
+        return only_observe(review, content)
     return review
 
 

@@ -38,7 +38,7 @@ from sluicegate.cli.policy.loading import (
     try_load_bundle,
 )
 from sluicegate.files.faults import reject_ineffective_keys
-from sluicegate.schemas.errors import BadInput
+from sluicegate.schemas.errors import BadInput, BadPayload
 from sluicegate.text.formatting import format_count
 from sluicegate.text.safe_text import escape_line
 
@@ -53,7 +53,14 @@ FILE_BYTES_MAX: Final = 64 * 1024 * 1024 + 1
 """No policy allows a larger output."""
 TopicOption = Annotated[str, Option("--topic", help="With --output: the topic of the job that produced the output.")]
 AudienceOption = Annotated[
-    str, Option("--audience", help="With --output: who reads the output (customer, internal or agent).")
+    str,
+    Option(
+        "--audience",
+        help="With --output: who reads the output (customer, internal or agent). Default: the action's `audience`.",
+    ),
+]
+CustomerOption = Annotated[
+    str, Option("--customer", metavar="ID", help="With --output: the job's customer, for the action's `customer_keys`.")
 ]
 
 
@@ -162,16 +169,19 @@ def explain(
         Path | None, Option("--output", metavar="FILE", help="Explain the review of the output in this file.")
     ] = None,
     topic: TopicOption = "",
-    audience: AudienceOption = "customer",
+    audience: AudienceOption = "",
+    customer: CustomerOption = "",
     as_json: JsonOption = False,
 ) -> None:
     """Explain what a policy decides about an intent or a worker's output. This needs no Kafka.
 
     An output is reviewed with the policy's `output-policy.yaml`, or with the built-in output policy if there is no such
-    file. An output that is not JSON or cannot be scanned is held (QUARANTINE).
+    file. With --topic, the audience and the other settings of that topic's action apply. An output that is not JSON or
+    cannot be scanned is held (QUARANTINE).
 
     With --output and --json, the result has the fields `job_id` (always null), `output_safety_decision`,
-    `original_fields_redacted`, `redaction_details`, `policy_snapshot` and `document` (null for a held output).
+    `original_fields_redacted`, `redaction_details`, `policy_snapshot` and `document` (null for a held output). In
+    observe mode, `observed` has the same fields for the review that is only recorded.
 
     The exit code is 1 if the output would be held. For an intent, it is 0 whatever the decision is.
 
@@ -181,7 +191,7 @@ def explain(
     if (intent is None) == (returned is None):
         raise BadInput("give either --intent FILE or --output FILE")
     if returned is not None:
-        _explain_output(returned, policies, topic, audience, as_json)
+        _explain_output(returned, policies, topic, audience, customer, as_json)
     if intent is None:
         return
     out = Output(as_json)
@@ -196,8 +206,16 @@ def explain(
         if level is not None and policy.levels is not None and level not in policy.levels:
             defined = ", ".join(map(str, policy.levels)) or "none"
             raise BadInput(f"there is no level `{level}`; the policies define {defined}")
-        timeout_sec = load_settings(offline=True).request_timeout_sec
-        explanation = explaining.explain(bundle, policy, intent_document, given_facts, level, timeout_sec=timeout_sec)
+        settings = load_settings(offline=True)
+        explanation = explaining.explain(
+            bundle,
+            policy,
+            intent_document,
+            given_facts,
+            level,
+            timeout_sec=settings.request_timeout_sec,
+            tenant=settings.tenant,
+        )
         notes = explaining.collect_notes(bundle, policy, intent_document, given_facts, level)
     for note in notes:
         out.note(f"note: {escape_line(note)}")
@@ -205,19 +223,23 @@ def explain(
     print_explanation(out, intent_document, explanation)
 
 
-def _explain_output(file: Path, policies: list[Path] | None, topic: str, audience: str, as_json: bool) -> None:
+def _explain_output(
+    file: Path, policies: list[Path] | None, topic: str, audience: str, customer: str, as_json: bool
+) -> None:
     """Print what output review would release of the output in a file."""
     out = Output(as_json)
     with errors_as_json(out):
-        audience_name = _parse_audience(audience)
+        audience_name = _parse_audience(audience) if audience else None
         content = _read_output_file(file)
         settings = load_settings(offline=True)
         bundle, policy = load_policy(out, policies)
-        from sluicegate.policies.output import review as reviewing
+        from sluicegate.policies.authoring.explain_output import explain_output
 
-        result = reviewing.review(
-            content, topic=topic, audience=audience_name, tenant=settings.tenant, policy=policy.output_policy
+        result, notes = explain_output(
+            policy, content, topic, settings.tenant, audience=audience_name, customer=customer or None
         )
+    for note in notes:
+        out.note(f"note: {escape_line(note)}")
     out.print_json(_review_to_dict(result, bundle.snapshot_name))
     _print_review(out, result, bundle.snapshot_name)
     if result.decision == "QUARANTINE":
@@ -244,16 +266,25 @@ def _read_output_file(file: Path) -> bytes:
 
 
 def _review_to_dict(result: Review, snapshot: str) -> dict[str, Any]:
-    from sluicegate.schemas.payload import parse_strict
-
+    observed = {} if result.observed is None else {"observed": _review_to_dict(result.observed, snapshot)}
     return {
         "job_id": None,
         "output_safety_decision": result.decision,
         "original_fields_redacted": len(result.details),
         "redaction_details": result.details,
         "policy_snapshot": snapshot,
-        "document": None if result.document is None else parse_strict(result.document),
+        "document": None if result.document is None else _parse_document(result.document),
+        **observed,
     }
+
+
+def _parse_document(content: bytes) -> Any:
+    from sluicegate.schemas.payload import parse_strict
+
+    try:
+        return parse_strict(content)
+    except BadPayload:  # only observe mode releases a file that is not JSON
+        return content.decode(errors="replace")
 
 
 def _print_review(out: Output, result: Review, snapshot: str) -> None:
@@ -261,8 +292,11 @@ def _print_review(out: Output, result: Review, snapshot: str) -> None:
         return
     reason = f": {escape_line(result.reason)}" if result.reason else ""
     out.say(f"{result.decision} by `{result.rule}` of {snapshot}{reason}")
-    if result.details:
-        rows = [(detail.field, detail.reason, detail.action) for detail in result.details]
+    if result.observed is not None:
+        observed_reason = f": {escape_line(result.observed.reason)}" if result.observed.reason else ""
+        out.say(f"  only observed: {result.observed.decision}{observed_reason}")
+    if details := (result.observed or result).details:
+        rows = [(detail.field, detail.reason, detail.action) for detail in details]
         out.print_table(("field", "reason", "action"), rows)
     if result.document is not None:
         out.say(to_json(_review_to_dict(result, snapshot)["document"]))

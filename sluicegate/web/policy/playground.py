@@ -39,7 +39,9 @@ confidence: 0.9
 """
 
 
-def explain_trial(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[Explanation, Iterable[str]]:
+def explain_trial(
+    bundle: Bundle, rules: str, intent: str, facts: str, tenant: str | None = None
+) -> tuple[Explanation, Iterable[str]]:
     """Explain what the active policy, plus the pasted rules, decides about an intent. Raises PolicyFaults."""
     if rules.strip():
         # Parse the policy from text, so that an error in the pasted rules has a line number. The active documents can
@@ -49,7 +51,7 @@ def explain_trial(bundle: Bundle, rules: str, intent: str, facts: str) -> tuple[
     policy = compile_bundle(bundle)
     parsed_intent = read_intent("intent.yaml", intent)
     parsed_facts = read_facts("facts.yaml", facts) if facts.strip() else {}
-    explanation = explain(bundle, policy, parsed_intent, parsed_facts)
+    explanation = explain(bundle, policy, parsed_intent, parsed_facts, tenant=tenant)
     notes = collect_notes(bundle, policy, parsed_intent, parsed_facts)
     return explanation, notes
 
@@ -65,7 +67,7 @@ def show_playground(ctx: RequestContext) -> Response:
     faults: Iterable[Fault] = ()
     if posted:
         try:
-            explanation, notes = explain_trial(ctx.policy.bundle, rules, intent, facts)
+            explanation, notes = explain_trial(ctx.policy.bundle, rules, intent, facts, ctx.app_state.tenant or None)
         except PolicyFaults as error:
             faults = error.faults
     return ctx.render(
