@@ -326,7 +326,7 @@ def _describe_location(model: type[BaseModel]) -> str:
         return LOCATIONS[model]
     if model in models.KINDS_BY_NAME.values():
         return "The file is recognised by its name."
-    keys = [" and ".join(f"`{key}`" for key in keys) for keys, kind in models.KINDS_BY_KEYS if kind is model]
+    keys = [f"`{key}`" for key, kind in models.KINDS_BY_KEYS if kind is model]
     return f"The file can have any name. It is recognised by {_join_choices(keys)} at its top level."
 
 

@@ -753,16 +753,17 @@ KINDS_BY_NAME: Final[dict[str, type[BaseModel]]] = {
     "output-policy": OutputPolicyDocument,
     "baseline": BaselineDocument,
 }
-KINDS_BY_KEYS: Final[tuple[tuple[tuple[str, ...], type[BaseModel]], ...]] = (
-    (("rules",), RulesDocument),
-    (("autonomy_levels",), AutonomyDocument),
-    (("audit",), AuditDocument),
-    (("approval_queue_policy",), ContractDocument),
-    (("trigger", "steps"), WorkflowDocument),
-    (("output_safety_decision",), OutputResultDocument),
-    *(((key,), ProgramsDocument) for key in ("programs", "files", "variables", "risky_words")),
-    (("lists",), ListsDocument),
-    (("probes",), ProbesDocument),
+KINDS_BY_KEYS: Final[tuple[tuple[str, type[BaseModel]], ...]] = (
+    ("rules", RulesDocument),
+    ("autonomy_levels", AutonomyDocument),
+    ("audit", AuditDocument),
+    ("approval_queue_policy", ContractDocument),
+    ("trigger", WorkflowDocument),
+    ("steps", WorkflowDocument),
+    ("output_safety_decision", OutputResultDocument),
+    *((key, ProgramsDocument) for key in ("programs", "files", "variables", "risky_words")),
+    ("lists", ListsDocument),
+    ("probes", ProbesDocument),
 )
 
 
@@ -776,7 +777,7 @@ def detect_kind(file: str, keys: set[str]) -> type[BaseModel] | None:
     by_name = KINDS_BY_NAME.get(get_file_stem(file))
     if by_name is not None:
         return by_name
-    return next((model for required_keys, model in KINDS_BY_KEYS if keys.issuperset(required_keys)), None)
+    return next((model for key, model in KINDS_BY_KEYS if key in keys), None)
 
 
 def detect_source_kind(source: Source) -> type[BaseModel] | None:
@@ -792,7 +793,7 @@ def parse_model(source: Source) -> BaseModel | None:
     keys = {key.value for key, _ in source.root.value}
     model = detect_source_kind(source)
     if model is None:
-        known_keys = [key for required_keys, _ in KINDS_BY_KEYS for key in required_keys]
+        known_keys = [key for key, _ in KINDS_BY_KEYS]
         first_key = next((key.value for key, _ in source.root.value if key.value != "version"), "")
         stem = next((name for name, kind in KINDS_BY_NAME.items() if keys <= kind.model_fields.keys()), None)
         if not first_key:

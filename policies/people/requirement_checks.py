@@ -71,7 +71,7 @@ def _can_meet_in_one_job(together: Sequence[_Demand]) -> bool:
 
 def _iter_demands(models: Mapping[str, BaseModel | None], terms: DeskTerms) -> Iterator[_Demand]:
     by_contract = [*_iter_contract_queues(models)]
-    for file, path, rule in _iter_rules(models):
+    for file, path, rule in iter_rules(models):
         entries = rule.thresholds or [ThresholdEntry(approve=rule.approvals or 1)]
         names_people = bool(rule.route) or all(entry.groups for entry in entries)
         for queue, topics, is_default in [(rule.route or "", None, False)] if names_people else by_contract:
@@ -90,7 +90,8 @@ def _iter_demands(models: Mapping[str, BaseModel | None], terms: DeskTerms) -> I
             yield _Demand(file, path, (rule.match.topics, topics), thresholds, not names_people)
 
 
-def _iter_rules(models: Mapping[str, BaseModel | None]) -> Iterator[tuple[str, Path, docs.Rule]]:
+def iter_rules(models: Mapping[str, BaseModel | None]) -> Iterator[tuple[str, Path, docs.Rule]]:
+    """Yield each rule of these documents with its file and its path."""
     for file, model in models.items():
         if isinstance(model, docs.RulesDocument):
             yield from ((file, ("rules", index), rule) for index, rule in enumerate(model.rules))

@@ -23,8 +23,11 @@ from sluicegate.policies.documents.calls import ProgramsDocument
 from sluicegate.policies.documents.desk import ContractDocument, ReviewersDocument
 from sluicegate.policies.documents.output import OutputPolicyDocument
 from sluicegate.policies.documents.probes import ProbesDocument
+from sluicegate.policies.parsing.fields import Match
 from sluicegate.policies.parsing.patterns import Glob, can_overlap
 from sluicegate.policies.probes.checks import check_cases, check_first_reviewers
+from sluicegate.policies.rules.facts import split_key
+from sluicegate.policies.rules.windows import parse_window
 from sluicegate.schemas.ids import AGENT_POOL
 
 M = TypeVar("M", bound=BaseModel)
@@ -55,6 +58,8 @@ def check_ineffective_keys(sources: Sequence[Source], models: Mapping[str, BaseM
         check_first_reviewers(source, _iter_rules(model), models)
         if isinstance(model, ProbesDocument):
             check_cases(source, model, models)
+        for path, rule in _iter_rules(model):
+            _warn_of_undeclared_facts(source, (*path, "match"), rule.match, actions)
         for path, why, fix in _find_in_document(model, models, actions):
             key = next(step for step in reversed(path) if isinstance(step, str))
             source.add_ineffective_key(path, f"`{key}` has no effect {why}", fix)
@@ -115,6 +120,18 @@ def _find_in_rule(path: Path, rule: docs.Rule, actions: Sequence[docs.ActionEntr
         if not any(_select_overlapping(rule.match.topics or ["*"], by_agent)):
             why = "because no action of this rule has `run_by: agent`, and only such a job has a user to ask"
             yield _Finding((*path, "user_confirms"), why)
+
+
+def _warn_of_undeclared_facts(source: Source, path: Path, match: Match, actions: Sequence[docs.ActionEntry]) -> None:
+    """Warn about a fact that only the actions of other topics declare. `semantics` warns if no action does."""
+    for key in match.get_fact_tests() if match.topics else ():
+        fact = split_key(key)[0]
+        name = fact if (window := parse_window(fact)) is None else window.fact
+        declaring = [entry for entry in actions if name in entry.declarations]
+        if declaring and not any(_select_overlapping(match.topics or (), declaring)):
+            message = f"no action of this rule's topics declares the fact `{name}`, so the rule never matches"
+            fix = "declare it for these topics in actions.yaml"
+            source.add_fault((*path, key), message, fix, at_key=True, severity="warning")
 
 
 def _find_overridden_keys(actions: Sequence[docs.ActionEntry]) -> Iterator[_Finding]:

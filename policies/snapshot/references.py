@@ -24,6 +24,7 @@ from sluicegate.policies.documents.workflow import WorkflowDocument
 from sluicegate.policies.parsing.hours import Hours
 from sluicegate.policies.people.requests import DEFAULT_QUEUE
 from sluicegate.policies.people.requirement_checks import check_requirements
+from sluicegate.policies.people.staffing_checks import check_staffing
 from sluicegate.policies.people.terms import ESCALATION_CHAIN_MAX, DeskTerms
 from sluicegate.policies.people.timeout_checks import check_timeout_approvals
 from sluicegate.policies.probes.checks import check_models
@@ -49,8 +50,6 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
         check_levels(agents[0], agents[1].agents, autonomy[1])
     if bundle is not None and "reviewers" not in broken:
         _check_roles(bundle[0], bundle[1], people[1] if people else ReviewersDocument(people=[]))
-    if bundle is not None and agents is not None:
-        _check_classes(bundle[0], bundle[1], agents[1])
     if bundle is not None:
         _check_between(bundle[0], bundle[1], _find_document(by_file, models, docs.ActionsDocument))
     if (actions := _find_document(by_file, models, docs.ActionsDocument)) is not None:
@@ -62,11 +61,13 @@ def check_references(sources: Iterable[Source], models: Mapping[str, BaseModel |
         check_login(*people, agents)
         check_models(*people)
         staffed = assume_full_groups(people[1])
+        terms = DeskTerms(None, assume_keys(staffed))
         for file, model in models.items():
             _check_routes(by_file[file], model, staffed)
             if by_file[file].has_text:
                 _check_approvers(by_file[file], model, staffed, agents[1].agents if agents is not None else [])
-        check_requirements(by_file, models, DeskTerms(None, assume_keys(staffed)))
+                check_staffing(by_file[file], model, staffed, terms)
+        check_requirements(by_file, models, terms)
 
 
 def _find_document(
@@ -111,14 +112,6 @@ def _check_roles(source: Source, bundle: docs.BundleDocument, reviewers: Reviewe
     if len(eligible) < bundle.sign_off.people:
         message = f"{bundle.sign_off.people} people must sign off, but only {len(eligible)} can"
         source.add_fault(("sign_off",), message, "ask for fewer, or add people in reviewers.yaml", at_key=True)
-
-
-def _check_classes(source: Source, bundle: docs.BundleDocument, agents: docs.AgentsDocument) -> None:
-    classes = {agent.agent_class for agent in agents.agents} | {docs.WORKFLOW_CLASS}
-    for name in bundle.classes:
-        if name not in classes:
-            message = f"no agent has the class `{name}`"
-            source.add_fault(("classes", name), message, suggest(name, classes), at_key=True, severity="warning")
 
 
 def _check_currencies(source: Source, document: docs.ActionsDocument) -> None:

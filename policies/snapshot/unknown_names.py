@@ -7,7 +7,9 @@ author gets this warning:
 
 These are only warnings, because agents may submit any topic and add tags of their own. `references` and `semantics`
 check the names that must exist. In some places a new name is legitimate, such as in a rule that denies an undeclared
-topic or among a person's roles. There, a name is reported only if it is close to a known name.
+topic. There, a name is reported only if it is close to a known name.
+
+A person's role or skill is reported if nothing asks for it. For example, `roles: [admin]` gives a person no right.
 
 Documents from the log are not checked.
 """
@@ -49,7 +51,7 @@ _BUILT_IN: Final[Mapping[str, Collection[str]]] = {
     "tag": USUAL_TAGS | {CONFINED, LEAVING_TAG},  # the hooks of coding agents add these two
     "category": (DEFAULT_QUEUE, "financial_actions", "security_actions"),  # the article's files route these
     "pool": ("default", AGENT_POOL, WORKFLOW_POOL),
-    "role": (AUDITOR, LEAD, "operator"),
+    "role": (AUDITOR, LEAD, "operator", "approver"),  # the shipped policies call an ordinary reviewer `approver`
     "class": ("default", docs.WORKFLOW_CLASS),
     "fact": BUILT_IN_FACTS,
 }
@@ -59,6 +61,7 @@ _MESSAGES: Final = {
     "category": "no action in actions.yaml has the category `{}`",
     "pool": "no action in actions.yaml has the pool `{}`",
     "agent": "no agent in agents.yaml has an id like `{}`",
+    "class": "no agent has the class `{}`",
     "owner": "no agent in agents.yaml has the owner `{}`",
     "person": "there is no person `{}` in reviewers.yaml",
     "skill": "nobody in reviewers.yaml has the skill `{}`",
@@ -66,13 +69,18 @@ _MESSAGES: Final = {
     "workflow": "there is no workflow for `{}`",
 }
 """The warning for each kind of name. Unknown names of other kinds are reported in `references` and `semantics`."""
+_UNUSED_FIXES: Final = {
+    "role": "use `lead`, `operator` or `auditor`, name it where a role is asked for, as in `thresholds`, or remove it",
+    "skill": "add it to the `skills` of a queue, or remove it",
+}
+"""The kinds of name that do nothing unless another setting refers to them, each with what to do."""
 
 
 def _list_match_locations(entry: str) -> dict[str, str]:
     tags = {f"{entry}.match.{key}.*": "tag" for key in ("risk_tags", "risk_tags_all", "risk_tags_only")}
     names = {
         f"{entry}.match.{fact}.{operator}.*": kind
-        for fact, kind in (("agent", "agent"), ("agent_owner", "owner"))
+        for fact, kind in (("agent", "agent"), ("agent_class", "class"), ("agent_owner", "owner"))
         for operator in ("one_of", "none_of")
     }
     return {f"{entry}.match.topics.*": "topic", **tags, **names, f"{entry}.thresholds.*.from.*": "role"}
@@ -164,7 +172,8 @@ def check_unknown_names(sources: Iterable[Source], models: Mapping[str, BaseMode
     # A typo can also be in a declaration. Only references to declared or built-in names serve as corrections, so that
     # a mistyped reference does not make the correct declaration look mistyped.
     names = _group_by_kind(declarations)
-    used = {kind: referenced & names.get(kind, set()) for kind, referenced in _group_by_kind(references).items()}
+    referenced = _group_by_kind(references)
+    used = {kind: kind_names & names.get(kind, set()) for kind, kind_names in referenced.items()}
     for source, kind, name, path, _ in declarations:
         is_label = kind not in ("agent", "owner", "person", "level")
         used_names = used.get(kind, set())
@@ -173,6 +182,9 @@ def check_unknown_names(sources: Iterable[Source], models: Mapping[str, BaseMode
         if correction := _find_typo_correction(name, used_names):
             message, fix = f"nothing asks for the {kind} `{name}`", f"did you mean `{correction}`?"
             source.add_fault(path, message, fix, at_key=path[-1] == name, severity="warning")
+        elif kind in _UNUSED_FIXES and name not in referenced.get(kind, ()):
+            message = f"nothing asks for the {kind} `{name}`, so it has no effect"
+            source.add_fault(path, message, _UNUSED_FIXES[kind], severity="warning")
 
 
 def _group_by_kind(entries: Iterable[tuple[Source, str, str, Path, bool]]) -> dict[str, set[str]]:
@@ -192,9 +204,14 @@ def _collect_declared_names(names: dict[str, set[str]], models: Mapping[str, Bas
     if any(entry.effects or entry.targets for entry in actions):
         names["tag"] |= TAGS
     own_phrases = (model.phrases for model in models.values() if isinstance(model, OutputPolicyDocument))
-    names["tag"] |= {MESSAGE_TAG + name for name in (*PHRASE_CLASSES, *next(own_phrases, ()))}
+    phrase_classes = {*PHRASE_CLASSES, *next(own_phrases, ())}
+    names["tag"] |= {MESSAGE_TAG + name for name in phrase_classes}
+    if any(entry.phrases for entry in actions):
+        names["tag"] |= phrase_classes
     if "agent" in names:
         names["agent"] |= workflows
+    else:
+        del names["class"]
     undeclared = () if topics else ("topic", "tag", "category", "pool")
     return {kind: kind_names for kind, kind_names in names.items() if kind in _MESSAGES and kind not in undeclared}
 
@@ -204,6 +221,8 @@ def _find_reference_problem(kind: str, name: str, declared: set[str], may_be_new
     if name in declared or (kind == "workflow" and not name.startswith(WORKFLOW)):
         return None
     message = _MESSAGES[kind].format(name)
+    if kind == "tag" and name in PHRASE_CLASSES:
+        return message, "write `phrases: true` in the actions whose payloads the gate should search"
     if any(can_overlap(name, other) for other in declared):
         # `policy draft` writes an action for `job.NAME.*`, which also matches every mistyped name of a tool.
         # So a name that matches a pattern is still compared with the exact names.

@@ -165,3 +165,59 @@ def test_a_sound_policy_has_no_warning_and_an_undefined_level_has_one() -> None:
 def test_different_patterns_of_equal_length_do_not_overlap(one: str, other: str) -> None:
     """Two swapped letters keep the length."""
     assert not can_overlap(one, other)
+
+
+PAY = "actions: [{ topics: [job.pay] }, { topics: [job.buy], facts: { amount_usd: total } }]"
+ASK = rule("topics: [job.pay]")
+
+
+def people(ken: str = "", more: str = "") -> str:
+    return f"people: [{{ id: ken, name: Ken, {ken} }}, {{ id: mei, name: Mei }}]\n{more}"
+
+
+@pytest.mark.parametrize(
+    ("files", "says"),
+    [
+        ({"reviewers": people("roles: [admin]")}, "nothing asks for the role `admin`, so it has no effect"),
+        ({"reviewers": people("skills: [sql]")}, "nothing asks for the skill `sql`, so it has no effect"),
+        ({"reviewers": people(more="read_all_roles: [legal]")}, "nobody in reviewers.yaml has the role `legal`"),
+        ({"probes": "probes: { results_shown_to: [lead] }"}, "nobody in reviewers.yaml has the role `lead`"),
+        (
+            {"reviewers": people(more="queues: { desk: { members: [mei], escalates_to: top }, top: {} }")},
+            "nobody serves the queue `top`",
+        ),
+        ({"contract": "approval_queue_policy: { escalate_after_sec: 60 }"}, "no queue has `escalates_to`"),
+        (
+            {
+                "reviewers": people("roles: [lead]"),
+                "rules": rule("topics: [job.pay]", ", thresholds: [{ from: [lead], deny: 2 }]"),
+            },
+            "2 people must deny, but only 1 of these can",
+        ),
+        ({"rules": rule("agent_class: { one_of: [trial] }")}, "no agent has the class `trial`"),
+        ({"bundle": "classes: { trial: {} }"}, "no agent has the class `trial`"),
+        ({"rules": rule("topics: [job.pay], amount_usd_above: 5")}, "declares the fact `amount_usd`"),
+        ({"rules": rule("topics: [job.pay], amount_usd_24h_above: 5")}, "declares the fact `amount_usd`"),
+        ({"rules": rule("risk_tags: [promise]")}, "write `phrases: true`"),
+    ],
+)
+def test_a_setting_without_an_effect_is_warned_of(files: dict[str, str], says: str) -> None:
+    """The policy still loads, and has no other warning."""
+    (actual,) = warnings(**{"actions": PAY, "agents": AGENTS, "reviewers": people(), "rules": ASK} | files)
+    assert says in actual
+
+
+@pytest.mark.parametrize("tag", ["promise", "discount"])
+def test_a_tag_that_phrases_add_is_known(tag: str) -> None:
+    """The class may be a built-in one, or one of the output policy."""
+    files = {"output-policy": "phrases: { discount: [half price] }\ndefault: {}", "rules": rule(f"risk_tags: [{tag}]")}
+    assert warnings(actions="actions: [{ topics: [job.mail], phrases: true }]", **files) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "missing"), [("steps: { pay: { type: action, topic: job.pay } }", "trigger"), ("trigger: go", "steps")]
+)
+def test_half_a_workflow_is_told_what_it_lacks(text: str, missing: str) -> None:
+    """It is not called a document of an unknown kind."""
+    with pytest.raises(PolicyFaults, match=f"`{missing}` is missing"):
+        warnings(flow=f"name: pay\n{text}")
