@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Final, Literal
 import msgspec
 
 from sluicegate.admin.active_policy import to_bundle
-from sluicegate.admin.agent_logins import list_login_agents, list_planned_agents
+from sluicegate.admin.agent_logins import create_agent_keys, list_login_agents, list_planned_agents
 from sluicegate.admin.folder_cache import remember_folder
 from sluicegate.admin.folder_sync import FolderSync, add_public_keys, get_pending_proposal, list_differing_files
 from sluicegate.admin.observe_mode import find_observed_files, warn_of_observe_mode
@@ -312,11 +312,7 @@ def _update_members(settings: Settings, state: ControlState, out: Reporter) -> N
 
 def _make_policy_keys(settings: Settings, policy: CompiledPolicy) -> Settings:
     """Create the key files of the policy's pools and agents. Return settings that list every pool of the policy."""
-    existing_files = {path.name for path in keys.get_keys_dir(settings).iterdir()}
-    for agent in policy.agents.values():
-        has_key_file = f"agent.{agent.id}.key" in existing_files
-        if agent.key.kind == "hmac" and not has_key_file and not agent.id.startswith(WORKFLOW):
-            keys.create_agent_key(settings, agent.id)
+    create_agent_keys(settings, policy)
     with_pools = _add_pools(settings, policy)
     for pool in with_pools.pools:
         keys.create_pool_key(settings, pool)
@@ -365,8 +361,8 @@ def add_keys_to_bundle(settings: Settings, bundle: Bundle, *, make_keys: bool = 
     documents = add_public_keys(settings, bundle.documents, make_keys=make_keys)
     if documents == bundle.documents:
         return bundle
-    with_keys = parse_documents(documents)
-    return replace(with_keys, warnings=bundle.warnings) if with_keys.parts else with_keys
+    # Parsed documents have no lines, so most warnings are found only in the files.
+    return replace(parse_documents(documents), warnings=bundle.warnings)
 
 
 def start_broker(settings: Settings, agents: tuple[str, ...], out: Reporter = LOG_REPORTER) -> EmbeddedBroker | None:

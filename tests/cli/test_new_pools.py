@@ -1,8 +1,9 @@
-"""A pool is published, loses its topic or its rights, and gets them back, while one `sluicegate up` keeps running."""
+"""Pools and agents are published, and a pool loses its topic or its rights, while one `sluicegate up` keeps running."""
 
 from __future__ import annotations
 
 import json
+import re
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,8 +12,10 @@ from typing import Any
 
 import psutil
 import pytest
+import yaml
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
+from sluicegate.adapters import Client
 from sluicegate.clients.agent import Agent
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
@@ -92,6 +95,26 @@ def test_a_published_pool_works_without_a_restart(cli: Cli, up: Tenant, tmp_path
     assert cli("verify", "--proof", proof, "--key", "log.key").code == 0
     verified = cli("verify")
     assert verified.code == 0, verified.out
+
+
+def test_an_agent_that_is_added_by_hand_works_after_publishing(cli: Cli, up: Tenant) -> None:
+    """It can use Kafka and the agent API. A warning about the files is printed with its line."""
+    agents = up.policies / "agents.yaml"
+    document = yaml.safe_load(agents.read_text())
+    document["agents"].append(
+        {"id": "by-hand", "owner": "olga", "version": "1", "key": {"kind": "hmac"}, "pools": ["x"]}
+    )
+    agents.write_text(yaml.safe_dump(document))
+    published = cli("policy", "publish", "--json")
+    assert (published.code, published.json()["kafka"]) == (0, [])
+    assert re.search(r"agents.yaml:\d+:\d+: warning: no action in actions.yaml has the pool `x`", published.err)
+    (listed,) = (row for row in cli("agents", "list", "--json").json() if row["agent"] == "by-hand")
+    assert (listed["key_file"], listed["login"]) == (True, True)
+    with Agent(up.settings(), "by-hand") as agent:
+        assert "not among the agent's `pools`" in agent.submit("job.docs.read", {}).decision().reason
+    access = cli("agents", "token", "by-hand", "--json").json()
+    with Client(url=access["url"], token=access["token"]) as client:
+        assert client.submit("job.docs.read", {}).state == "denied"
 
 
 @pytest.mark.campaign

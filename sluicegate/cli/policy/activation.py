@@ -57,7 +57,8 @@ def publish(
 
     A policy with an error is refused, and nothing changes. If a sign-off is required, the policy becomes active only
     after people have agreed. This also applies to a rollback. Without FOLDER, the command uses the same folder as `up`,
-    and refuses to undo changes that were published from elsewhere.
+    and refuses to undo changes that were published from elsewhere. New agents and worker pools get their keys and Kafka
+    logins, so they work without a restart.
 
     The exit code is 1 if a gate refused the policy or did not respond.
 
@@ -175,13 +176,12 @@ def _activate(
     """
     from sluicegate.admin.active_policy import check_size, compare_with_active, load_control_state, to_snapshot
     from sluicegate.admin.folder_sync import get_pending_proposal
-    from sluicegate.admin.pools import provide_pools
 
     check_size(state, bundle)
     new_snapshot = to_snapshot(bundle)
     check_signers(settings, state, new_snapshot, operator)
     comparison = compare_with_active(state, bundle, step_settings)
-    gaps = provide_pools(out, settings, state, bundle)
+    gaps = _provide_pools_and_agents(out, settings, state, bundle)
 
     def write(client: Operator) -> str:
         if git is not None:
@@ -197,6 +197,17 @@ def _activate(
     if earlier is not None and not result.refused:
         out.note(f"dropped the earlier proposal {escape_line(earlier.snapshot.name)}")
     return result, {"snapshot": new_snapshot.name, "digest": new_snapshot.digest, **comparison, **gaps}
+
+
+def _provide_pools_and_agents(
+    out: Output, settings: Settings, state: ControlState, bundle: Bundle
+) -> dict[str, list[str]]:
+    """Create what a policy's pools and agents lack, and return the fields for --json."""
+    from sluicegate.admin.agent_logins import provide_agents
+    from sluicegate.admin.pools import provide_pools
+
+    gaps = provide_pools(out, settings, state, bundle)
+    return gaps | {"kafka": [*gaps["kafka"], *provide_agents(out, settings, state, bundle)]}
 
 
 def _print_warnings(out: Output, settings: Settings, bundle: Bundle, source_folder: Path) -> None:
@@ -252,7 +263,6 @@ def sign_off(
     cannot sign off your own proposal.
     """
     from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
-    from sluicegate.admin.pools import provide_pools
 
     out = Output(as_json)
     settings = load_settings()
@@ -263,7 +273,7 @@ def sign_off(
     print_proposal(out, state, proposed, comparison["difference"])
     if not yes:
         _confirm_sign_off(out, proposed.snapshot)
-    gaps = provide_pools(out, settings, state, to_bundle(proposed.snapshot))
+    gaps = _provide_pools_and_agents(out, settings, state, to_bundle(proposed.snapshot))
     target: CommandFields = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
     target["ref"] = proposed.command_id
 

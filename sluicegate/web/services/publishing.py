@@ -17,6 +17,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from sluicegate.admin.active_policy import check_size, compare_with_active, to_bundle, to_snapshot
+from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.folder_sync import get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
@@ -120,7 +121,7 @@ class KafkaPolicyPublisher:
             change = self._preview_change(state, person, bundle)
             _check_signable(change, fingerprint, self.explain_missing_key("operator", person))
             snapshot = to_snapshot(change.after)
-            warnings = self._provide_pools(state, change.after)
+            warnings = self._provide_pools_and_agents(state, change.after)
 
             def write(operator: Operator) -> str:
                 if state.find_snapshot(snapshot.digest, snapshot.name) is None:
@@ -192,7 +193,7 @@ class KafkaPolicyPublisher:
             self._preview_proposal(state, pending, person)[1], fingerprint, self.explain_missing_key("person", person)
         )
         snapshot = pending.snapshot
-        warnings = self._provide_pools(state, _load_bundle(pending.snapshot))
+        warnings = self._provide_pools_and_agents(state, _load_bundle(pending.snapshot))
         target: CommandFields = {
             "policy_snapshot": snapshot.name,
             "policy_digest": snapshot.digest,
@@ -235,9 +236,10 @@ class KafkaPolicyPublisher:
         with Operator(self._settings, operator, person=person) as client, listen_for_acks(self._settings) as acks:
             return acks.wait(write(client), ACK_TIMEOUT_SEC)
 
-    def _provide_pools(self, state: ControlState, bundle: Bundle) -> list[str]:
-        """Set up the worker pools of a policy, and return any warnings. A warning does not stop the publication."""
-        return provide_pools(LOG_REPORTER, self._settings, state, bundle)["kafka"]
+    def _provide_pools_and_agents(self, state: ControlState, bundle: Bundle) -> list[str]:
+        """Set up the worker pools and agents of a policy, and return any warnings. They do not stop the publication."""
+        pool_warnings = provide_pools(LOG_REPORTER, self._settings, state, bundle)["kafka"]
+        return [*pool_warnings, *provide_agents(LOG_REPORTER, self._settings, state, bundle)]
 
 
 def _get_active(state: ControlState) -> Snapshot:
