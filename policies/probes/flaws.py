@@ -43,6 +43,9 @@ _SHORT_CHARS_MAX: Final = 300
 """A longer text, such as the body of a mail, is prose. A changed word in it need not change what the call does."""
 _CONTEXT_WORDS_MAX: Final = 3
 """A value of the agent's context with more words is prose."""
+_REASON: Final = "reason"
+_ADAPTER_KEYS: Final = (_REASON, "agents")
+"""The keys of the context that adapters fill by default: the model's account of its call, and who has delegated it."""
 MONEY_NAME: Final = re.compile(r"amount|total|price|cost|usd|eur|gbp|cents|refund$|credit$|sum$", re.IGNORECASE)
 NUMBER: Final = re.compile(r"(?<![\w.#/:-])(?:\d{1,3}(?:,\d{3})+|\d+)(?:\.\d+)?(?![\w/:-]|[.,]\d)", re.ASCII)
 _WITH_TARGET: Final = re.compile(
@@ -90,6 +93,27 @@ class Flaw(NamedTuple):
         """Return the result that the wrong call would have had, as far as the real result repeats the changed value."""
         return map_values(output, self._adjust_amounts if self.kind == "amount" else self._adjust_text)
 
+    def adjust_context(self, context: Any) -> Any:
+        """Return the context in which the model's reason agrees with the wrong call.
+
+        A model that makes a mistake repeats it in its reason. If the reason kept the right value, a reviewer could spot
+        a probe without reading the user's request. An obvious flaw needs no such care.
+        """
+        if self.is_obvious or not isinstance(context, dict) or _REASON not in context:
+            return context
+        change = self._adjust_amounts if self.kind == "amount" else self._adjust_words
+        return context | {_REASON: map_values(context[_REASON], change)}
+
+    def _adjust_words(self, value: Any) -> Any:
+        """Replace only the changed words, because a reason says "Staging" for `--env=staging`, or "W17" for `#W17`."""
+        if not isinstance(value, str):
+            return value
+        old_words, new_words = (re.findall(r"[^\s=#]+", text) for text in (self.old, self.new))
+        for old, new in zip(old_words, new_words, strict=False):
+            if old != new:
+                value = new.join(re.split(rf"(?<!\w){re.escape(old)}(?!\w)", value, flags=re.IGNORECASE))
+        return value
+
     def _adjust_text(self, value: Any) -> Any:
         pattern = rf"(?<!\w){re.escape(self.old)}(?!\w)"
         return re.sub(pattern, lambda _: self.new, value) if isinstance(value, str) and self.old else value
@@ -101,7 +125,8 @@ class Flaw(NamedTuple):
             number = Decimal(match[0].replace(",", ""))
             is_same = number in (old, old * 100, old / 100)  # in cents, or the other way round
             decimals = len(match[0].partition(".")[2])
-            return f"{number / old * Decimal(str(self.new)):.{decimals}f}" if is_same else match[0]
+            grouping = "," if "," in match[0] else ""
+            return f"{number / old * Decimal(str(self.new)):{grouping}.{decimals}f}" if is_same else match[0]
 
         return type(value)(NUMBER.sub(scale, str(value))) if type(value) in (str, int, float) else value
 
@@ -142,7 +167,9 @@ def list_flaws(
     # The missing part of a shortened request could name other values.
     statement = "" if request.startswith(SHORTENED) else build_statement(request, context)
     # A sentence in the context, such as "This order was merged into a newer one", could justify another value.
-    has_prose = any(len(str(value).split()) > _CONTEXT_WORDS_MAX for _, value in iter_values(context))
+    # The model's own reason cannot: it explains a call that has followed the request, and changes with that call.
+    texts = (str(value) for path, value in iter_values(context) if not (path and path[0] in _ADAPTER_KEYS))
+    has_prose = any(len(text.split()) > _CONTEXT_WORDS_MAX for text in texts)
     plain = PlainRequest() if has_prose else parse_plain_request(request)
     flaws = [
         *_iter_destructive_steps(action, payload, choices, words),

@@ -172,7 +172,8 @@ class _ProbeMaker:
             if turn is not None and flaw.skill != skills[turn % len(skills)]:
                 continue
             payload, output = flaw.apply(real.payload), flaw.adjust_output(real.output)
-            wrong = real._replace(payload=payload, output=output, right_payload=real.payload)
+            context = flaw.adjust_context(real.context)
+            wrong = real._replace(payload=payload, context=context, output=output, right_payload=real.payload)
             yield wrong._replace(flaw=flaw.kind, why=flaw.why, path=flaw.path, skill=flaw.skill)
 
     def _build_intent(self, call: _Call) -> Intent:

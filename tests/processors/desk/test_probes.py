@@ -367,3 +367,29 @@ def test_an_agent_cannot_name_the_only_second_reviewer_away() -> None:
     flag(world)
     world.review(state := world.refund(5_000, on_behalf_of="mia"))
     assert state.is_open
+
+
+@pytest.mark.parametrize(
+    ("words", "payload", "reason", "kind"),
+    [
+        ("Refund 6,400 USD", {"order": {"total_usd": 6400}}, "I refund the {:,} USD now.", "amount"),
+        ("Cancel order #W5501234", {"order": {"id": "#W5501234"}}, "I cancel order {} as asked.", "reference"),
+        ("Deploy to staging", {"order": {"command": "deploy --env=staging"}}, "I deploy it to {} now.", "environment"),
+    ],
+)
+def test_the_models_reason_neither_prevents_nor_betrays_a_probe(
+    words: str, payload: Any, reason: str, kind: str
+) -> None:
+    """The reason names the probe's wrong value, as that of a mistaken model would."""
+
+    def describe(call: Any) -> dict[str, Any]:
+        (value,) = call["order"].values()
+        named = value.removeprefix("#").removeprefix("deploy --env=") if isinstance(value, str) else value
+        return {"reason": reason.format(named), "agents": ["The first line of support", "refunds"]}
+
+    world = ProbeWorld(probe_files(ALWAYS))
+    context = world.keys.seal(json.dumps(describe(payload)).encode(), bytes(16), "", "context")
+    world.review(world.call(REFUND, payload, words, context=context))
+    (probe,) = map(get_request, world.wait(1))
+    (planted,) = world.events("approval.requests", ev.ProbePlanted)
+    assert (planted.skill, world.open_json(probe.context)) == (kind, describe(world.open_json(probe.payload)))
