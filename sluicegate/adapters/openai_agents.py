@@ -11,7 +11,7 @@ steps:
    output. The SDK cannot park a run any more at this point, so any further wait happens in place.
 
 Importing this module patches the SDK (`_hook_into_sdk`), so that agents and tools which start inside a gated tool
-cannot bypass the gate, and so that a call knows the turn in which the model has made it.
+cannot bypass the gate, and so that a call knows its conversation and the turn in which the model has made it.
 """
 
 # ruff: noqa: SLF001  # the SDK keeps what a wrapper of its tools needs in private names
@@ -20,8 +20,8 @@ from __future__ import annotations
 import copy
 import json
 import weakref
-from collections.abc import Collection, Mapping
-from contextlib import suppress
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import partial, wraps
@@ -47,19 +47,22 @@ from agents.tool_context import ToolContext
 from agents.util import _approvals
 from pydantic import BaseModel
 
-from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_field
+from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_background, get_field
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.lifecycle import LOGGER
 from sluicegate.adapters.tables import is_table
 from sluicegate.adapters.threads import make_inherited_variable
-from sluicegate.adapters.tools import ToolGate, job_id_of
+from sluicegate.adapters.tools import ToolGate, job_id_of, name_conversation
 from sluicegate.adapters.values import Described, get_fields, rebuild_object, to_text
 from sluicegate.schemas.errors import BadInput, BadPayload, SluicegateError
 
 State = RunState[Any, Any]
 Gateable = TypeVar("Gateable", FunctionTool, Agent[Any])
 _ENCLOSING_CALL: Final[ContextVar[_GatedInvoker | None]] = make_inherited_variable("enclosing_call")
+_RUN_CONVERSATION: Final[ContextVar[str | None]] = ContextVar("run_conversation", default=None)
+_CONVERSATION_KEY: Final = "sluicegate_conversation"
+"""A parked run keeps its conversation under this name: in the model's last answer, and in the JSON of its state."""
 _TEXT_KEY: Final = "__str__"
 """The key under which review sees the text of an object, if that may show more than its fields."""
 _HANDOFF_GATES: Final[dict[int, Sluicegate]] = {}
@@ -264,6 +267,31 @@ def _gate_agent_of_run(agent: Agent[Any], run_input: Any) -> Agent[Any]:
     return agent
 
 
+def _get_parked_conversation(state: State) -> str | None:
+    return next((getattr(answer, _CONVERSATION_KEY, None) for answer in state._model_responses[-1:]), None)
+
+
+@contextmanager
+def _enter_run(run_input: Any, options: Mapping[str, Any]) -> Iterator[None]:
+    """Choose the conversation of a run that starts in the block: that of its history, or else a new one.
+
+    A conversation shares permits and shows its calls to reviewers. Its id therefore never comes from something that
+    unrelated runs can have in common, such as the id of a tool call or a `group_id`.
+    """
+    parked = _get_parked_conversation(run_input) if isinstance(run_input, RunState) else None
+    named = options.get("conversation_id") or get_field(options.get("session"), "session_id")
+    token = _RUN_CONVERSATION.set(str(parked or named or new_id()))
+    try:
+        yield
+    finally:
+        _RUN_CONVERSATION.reset(token)
+
+
+def _name_current_conversation() -> dict[str, Any]:
+    background = get_background()
+    return name_conversation(None if background is None else background.conversation_id)
+
+
 def _describe_turn(turn: Mapping[str, Any]) -> Background:
     """Return the background of the calls in one answer of a model, from the arguments with which the SDK runs them."""
     given = turn["original_input"]
@@ -273,13 +301,17 @@ def _describe_turn(turn: Mapping[str, Any]) -> Background:
     earlier = turn.get("pre_step_items") or turn.get("original_pre_step_items") or ()
     handed_off = [item.source_agent.name for item in earlier if isinstance(item, HandoffOutputItem)]
     said = filter(None, map(ItemHelpers.extract_text, turn["new_response"].output))
-    return describe_call(
+    background = describe_call(
         [*handed_off, turn["bindings"].public_agent.name],
         message=given,
         user=get_field(turn["context_wrapper"].context, "user_id"),
         reason="\n".join(said),
         step=id(turn["new_response"]),  # a resumed turn may pass through both wrapped functions
     )
+    # A sub-agent's calls belong to the conversation of the outer agent, unless the two act for different users.
+    outer = get_background()
+    inherited = outer.conversation_id if outer is not None and outer.user in (None, background.user) else None
+    return background._replace(conversation_id=inherited or _RUN_CONVERSATION.get())
 
 
 def _wrap_turn(run_calls: Any) -> Any:
@@ -290,7 +322,9 @@ def _wrap_turn(run_calls: Any) -> Any:
 
     @wraps(run_calls)
     async def run_with_background(**turn: Any) -> Any:
-        with enclose(_describe_turn(turn)):
+        background = _describe_turn(turn)
+        setattr(turn["new_response"], _CONVERSATION_KEY, background.conversation_id)
+        with enclose(background):
             return await run_calls(**turn)
 
     return run_with_background
@@ -306,11 +340,13 @@ def _hook_into_sdk() -> None:
 
     @wraps(run)
     async def run_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:  # noqa: A002
-        return await run(self, _gate_agent_of_run(starting_agent, input), input, **options)
+        with _enter_run(input, options):
+            return await run(self, _gate_agent_of_run(starting_agent, input), input, **options)
 
     @wraps(run_streamed)
     def stream_gated(self: Any, starting_agent: Any, input: Any, **options: Any) -> Any:  # noqa: A002
-        return run_streamed(self, _gate_agent_of_run(starting_agent, input), input, **options)
+        with _enter_run(input, options):  # the run's task starts here, with a copy of the context
+            return run_streamed(self, _gate_agent_of_run(starting_agent, input), input, **options)
 
     def make_default_approval(outcome: Any, tool: Any, invoker: Any, arguments: str) -> Any:
         # For empty or invalid arguments the SDK would park the run without asking `must_wait`.
@@ -336,7 +372,31 @@ def _hook_into_sdk() -> None:
         setattr(module, name, _wrap_turn(getattr(module, name)))
 
 
+def _hook_into_saved_runs() -> None:
+    """Save a parked run's conversation with its state, so that the run continues it in another process."""
+    state_class: Any = RunState
+    to_json, from_json = state_class.to_json, state_class.from_json
+
+    @wraps(to_json)
+    def save(state: State, **options: Any) -> Any:
+        saved, conversation_id = to_json(state, **options), _get_parked_conversation(state)
+        return saved if conversation_id is None else saved | {_CONVERSATION_KEY: conversation_id}
+
+    @wraps(from_json)
+    async def load(initial_agent: Any, state_json: Any, **options: Any) -> Any:
+        conversation_id = get_field(state_json, _CONVERSATION_KEY)
+        loading = from_json(initial_agent, state_json, **options)
+        del initial_agent, state_json, options  # the SDK keeps these out of tracebacks, because they may have secrets
+        state = await loading
+        for answer in state._model_responses[-1:]:
+            setattr(answer, _CONVERSATION_KEY, conversation_id)
+        return state
+
+    state_class.to_json, state_class.from_json = save, staticmethod(load)
+
+
 _hook_into_sdk()
+_hook_into_saved_runs()
 
 
 class _Outcome(NamedTuple):
@@ -384,6 +444,7 @@ class _GatedInvoker(_Invoker):
             "wait_sec": gate.wait_sec,
             "user_can_confirm": gate.user_confirms,
             **gate.case_options,
+            **_name_current_conversation(),
         }
         with suppress(SluicegateError):  # `__call__` tries again, and tells the model about an error
             if (await gate.async_api.prepare(gate.topic(self.name), payload, **options)).pending:
@@ -403,7 +464,7 @@ class _GatedInvoker(_Invoker):
         job_id = job_id_of(self.name, context.tool_call_id, payload)
         run = partial(self._run, context, arguments)
         status = await self._gate.acall_without_parking(
-            self.name, job_id, payload, run, claim=self._claims.pop(job_id, None)
+            self.name, job_id, payload, run, claim=self._claims.pop(job_id, None), **_name_current_conversation()
         )
         if not status.permitted_here and context.tool_call is not None:
             # The tool has not run here. Drop its parked inner run, if any, which would otherwise ask again.

@@ -188,6 +188,78 @@ def test_openai_agents_sends_the_whole_case(case: Case, way: str) -> None:
     request = case.site.request(case.order)
     assert summarize(request) == (MESSAGE, "mia", CONTEXT, 0.8)
     assert case.list_parent_outcomes(request) == (["interrupted"] if way == "as_tool" else [])
+    assert len(case.site.ken.trace(request.request_id).calls) == (way == "as_tool")
+
+
+def build_openai_payer(case: Case, name: str, turns: slice = slice(None)) -> tuple[Any, Any]:
+    """Return a gate, and an agent that reads, asks for a refund, and reads again. Its call ids are not unique."""
+
+    def read(note: str) -> str:
+        return "found"
+
+    script = [
+        [function_call("read", {"note": f"{case.order} {name} before"}, call_id="call_0")],
+        [function_call("pay", case.arguments | {"order": f"{case.order}-{name}"}, call_id="call_1")],
+        [function_call("read", {"note": f"{case.order} {name} after"}, call_id="call_2")],
+        [function_call("pay", case.arguments | {"order": f"{name}-{case.order}"}, call_id="call_3")],
+    ]
+    gate = openai_agents.Sluicegate("none", topics=TOPICS | {"read": "job.refund.list"})
+    tools: list[Any] = [agents.function_tool(read), agents.function_tool(pay)]
+    return gate, gate.gated(agents.Agent[Any]("refunds", model=ScriptedModel(script[turns]), tools=tools))
+
+
+def get_conversation(case: Case, text: str) -> str | None:
+    return case.site.list_decisions(case.site.request(text).job_id, Decision)[0].correlation_id
+
+
+@pytest.mark.parametrize("way", ["in memory", "saved", "streamed"])
+def test_an_openai_run_is_a_conversation(case: Case, way: str) -> None:
+    """The conversation lasts beyond a resumption, and has no call of another run with the same call ids."""
+
+    async def run(agent: Any, given: Any) -> Any:
+        if way != "streamed":
+            return await agents.Runner.run(agent, given)
+        result = agents.Runner.run_streamed(agent, given)
+        async for _ in result.stream_events():
+            pass
+        return result
+
+    asyncio.run(run(build_openai_payer(case, "bob")[1], MESSAGE))
+    gate, agent = build_openai_payer(case, "ann")
+    state = asyncio.run(run(agent, MESSAGE)).to_state()
+    if way == "saved":
+        gate, agent = build_openai_payer(case, "ann", slice(2, None))
+        state = asyncio.run(agents.RunState.from_string(agent, state.to_string()))
+    case.site.approve(f"{case.order}-ann")
+    assert asyncio.run(run(agent, gate.resume(state))).interruptions
+    calls = case.site.ken.trace(case.site.request(f"ann-{case.order}").request_id).calls
+    assert sorted(call.topic for call in calls) == ["job.refund.list", "job.refund.list", "job.refund.pay"]
+
+
+@pytest.mark.parametrize("way", ["session", "conversation_id", "named"])
+def test_an_openai_run_continues_the_conversation_of_its_history(case: Case, way: str) -> None:
+    """A conversation that the program names takes precedence."""
+    options: Any = {"conversation_id": case.order}
+    if way != "conversation_id":
+        options = {"session": agents.SQLiteSession(case.order)}
+    with conversation(f"chat-{case.order}" if way == "named" else None):
+        asyncio.run(agents.Runner.run(build_openai_payer(case, "ann", slice(1, None))[1], MESSAGE, **options))
+    expected = f"chat-{case.order}" if way == "named" else hash_conversation_id(case.order)
+    assert get_conversation(case, case.order) == expected
+
+
+def test_an_inner_openai_run_for_another_user_has_its_own_conversation(case: Case) -> None:
+    """It must not share the outer user's permits."""
+
+    async def serve() -> str:
+        agent = build_openai_payer(case, "ann", slice(1, None))[1]
+        await agents.Runner.run(agent, MESSAGE, context=Customer("ann"), conversation_id=f"inner-{case.order}")
+        return "done"
+
+    model = ScriptedModel([[function_call("serve", {}, call_id="s")], [assistant_message("Done.")]])
+    outer = agents.Agent[Any]("dispatcher", model=model, tools=[agents.function_tool(serve)])
+    asyncio.run(agents.Runner.run(outer, "Serve the next customer", context=Customer("mia")))
+    assert get_conversation(case, case.order) == hash_conversation_id(f"inner-{case.order}")
 
 
 def make_pydantic_model(text: str, name: str, arguments: Any) -> FunctionModel:
