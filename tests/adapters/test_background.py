@@ -209,7 +209,8 @@ def build_openai_payer(case: Case, name: str, turns: slice = slice(None)) -> tup
 
 
 def get_conversation(case: Case, text: str) -> str | None:
-    return case.site.list_decisions(case.site.request(text).job_id, Decision)[0].correlation_id
+    decision: Decision = case.site.list_decisions(case.site.request(text).job_id, Decision)[0]
+    return decision.correlation_id
 
 
 @pytest.mark.parametrize("way", ["in memory", "saved", "streamed"])

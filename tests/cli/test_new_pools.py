@@ -17,6 +17,7 @@ from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from sluicegate.adapters import Client
 from sluicegate.clients.agent import Agent
+from sluicegate.clients.jobs.outcomes import Judged
 from sluicegate.infra import admin
 from sluicegate.infra.acls import Right
 from sluicegate.streams.contract.topics import MESSAGE_BYTES_MAX
@@ -111,7 +112,9 @@ def test_an_agent_that_is_added_by_hand_works_after_publishing(cli: Cli, up: Ten
     (listed,) = (row for row in cli("agents", "list", "--json").json() if row["agent"] == "by-hand")
     assert (listed["key_file"], listed["login"]) == (True, True)
     with Agent(up.settings(), "by-hand") as agent:
-        assert "not among the agent's `pools`" in agent.submit("job.docs.read", {}).decision().reason
+        judged = agent.submit("job.docs.read", {}).decision()
+    assert isinstance(judged, Judged)
+    assert "not among the agent's `pools`" in judged.reason
     access = cli("agents", "token", "by-hand", "--json").json()
     with Client(url=access["url"], token=access["token"]) as client:
         assert client.submit("job.docs.read", {}).state == "denied"
