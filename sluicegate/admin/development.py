@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.adapters.dev_access import ACCESS_FILE
 from sluicegate.admin.active_policy import compare_with_active, load_control_state
+from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.agents_file import lock_folder
 from sluicegate.admin.draft_folder import get_user_name
 from sluicegate.admin.folder_sync import FolderSync
@@ -168,6 +169,7 @@ class FolderWatcher:
             self._is_behind = True
             return
         provide_pools(out, settings, state, bundle)
+        provide_agents(out, settings, state, bundle)
         result = activate_if_new(settings, state, bundle, self._folder, OPERATOR)
         FolderSync(settings, state, self._folder, bundle).record_published()
         if result.awaiting:

@@ -55,9 +55,9 @@ def test_the_first_policy_has_no_warning(tmp_path: Path, capsys: pytest.CaptureF
     texts = add_proposal(FIRST, propose_tool("job.shop.refund", {}, ["amount"]))
     for text in (FIRST["policy.yaml"], texts["policy.yaml"]):
         (tmp_path / "policy.yaml").write_text(text)
-        assert Cli(capsys)("policy", "check", str(tmp_path), "--json").json["faults"] == []
+        assert Cli(capsys)("policy", "check", str(tmp_path), "--json").json()["faults"] == []
     (tmp_path / "policy.yaml").write_text(text.replace("job.shop.refund", "job.shop.send_email"))
-    assert [fault["file"] for fault in Cli(capsys)("policy", "check", str(tmp_path), "--json").json["faults"]] == [
+    assert [fault["file"] for fault in Cli(capsys)("policy", "check", str(tmp_path), "--json").json()["faults"]] == [
         "policy.yaml"
     ]
 
