@@ -105,7 +105,7 @@ def test_the_first_call_is_confirmed_and_one_click_makes_a_rule(session: Session
     page, agent = session.page, session.start_agent(tool, tool)
     session.open_request()
     expect(page.locator("#own-work")).to_contain_text("not an independent approval")
-    expect(page.locator("#new-tool")).to_contain_text("Do something with an order.")
+    expect(page.get_by_role("region", name="Add this tool")).to_contain_text("Do something with an order.")
     page.get_by_role("button", name="Add to the policy").click()
     expect(page.locator("#notice")).to_contain_text("This call still waits", timeout=WAIT_SEC * 1000)
     assert (session.count_runs(tool), f"job.shop.{tool}" in session.project.policy.read_text()) == (0, True)
