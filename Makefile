@@ -60,13 +60,13 @@ $(DEV_STAMP): $(STAMP)
 	@touch $@
 
 demo: $(STAMP) ## the five patterns, a workflow, an attack and an audit, in a minute (DEMO_FLAGS=--all or --verbose)
-	@PYTHONPATH=examples $(BIN)/python -m demo $(DEMO_FLAGS)
+	@$(BIN)/python -m sluicegate demo $(DEMO_FLAGS)
 
 shop: $(DEV_STAMP) ## a LangChain support agent with a database and a mail server (SHOP_FLAGS=--decide-yourself)
 	@PYTHONPATH=examples $(BIN)/python -m shop $(SHOP_FLAGS)
 
 play: $(STAMP) ## the web UI with agents at work and requests that wait for you, until Ctrl-C
-	$(BIN)/python examples/play.py $(PLAY_FLAGS)
+	$(BIN)/python -m sluicegate demo --play $(PLAY_FLAGS)
 
 # Debian's own Chromium: the tests drive it, nothing else needs it. Its headless shell is optional, and faster.
 browser: ## find Chromium for the tests of the web UI, or install it (as root, from Debian)

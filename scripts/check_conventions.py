@@ -32,6 +32,8 @@ HTTP_CLIENT: Final = re.compile(
     re.VERBOSE,
 )
 """The functions and classes that send requests to the proxy in the environment. Add those of each new library."""
+MAY_CREATE_CLIENTS: Final = ("sluicegate/outbound", "sluicegate/demo/output_scenes.py")
+"""The demo's scene imitates a user's handler, whose request must reach the worker's proxy."""
 TEST_MODULE: Final = re.compile(r"tests\.(?:\w+\.)*test_\w+")
 
 
@@ -126,7 +128,7 @@ def check_file(path: Path, source: str) -> Iterator[str]:
         checks.append((find_sleeps_and_skips, "a test waits for an event (tests/support/waiting.py), and always runs"))
     if path.parts[0] not in ("scripts", "tests"):  # only what users run
         checks.append((find_possessive_groups, "write `(?>ab)*+` instead of `(?:ab)*+`"))
-    if path.parts[0] not in ("scripts", "tests", "examples") and not path.is_relative_to("sluicegate/outbound"):
+    if path.parts[0] not in ("scripts", "tests", "examples") and not any(map(path.is_relative_to, MAY_CREATE_CLIENTS)):
         checks.append((find_http_clients, "do that in sluicegate/outbound, which keeps local requests from a proxy"))
     for check, advice in checks:
         for problem in check(source):

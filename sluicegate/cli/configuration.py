@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -36,7 +36,7 @@ def is_for_own_gate(args: Sequence[str]) -> bool:
 
     A command that creates a tenant never does. `up --policies demo` must not replace the policy of the coding agents.
     """
-    if not args or args[0] in ("setup", "status", "init", "restore") or not own_gate.is_set_up():
+    if not args or args[0] in ("setup", "status", "demo", "init", "restore") or not own_gate.is_set_up():
         return False
     from sluicegate.admin.policy_folder import has_policies
     from sluicegate.streams.settings import CONFIG_FILE, Settings
@@ -84,14 +84,19 @@ def refuse_unsaved_settings(args: Sequence[str]) -> None:
         )
 
 
-@contextmanager
-def select_own_gate() -> Iterator[None]:
+def select_own_gate() -> AbstractContextManager[None]:
     """In the block, this process and its children take their settings only from the file that `setup` has written."""
+    return select_settings_file(str(own_gate.get_path(own_gate.SETTINGS_FILE)))
+
+
+@contextmanager
+def select_settings_file(path: str) -> Iterator[None]:
+    """In the block, this process and its children take their settings only from this file."""
     from sluicegate.streams.settings import CONFIG_VARIABLE, PREFIX, Settings
 
     names = [CONFIG_VARIABLE, *(PREFIX + name.upper() for name in Settings.model_fields)]
     hidden = {name: os.environ.pop(name) for name in names if name in os.environ}
-    os.environ[CONFIG_VARIABLE] = str(own_gate.get_path(own_gate.SETTINGS_FILE))
+    os.environ[CONFIG_VARIABLE] = path
     try:
         yield
     finally:

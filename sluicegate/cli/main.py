@@ -30,6 +30,7 @@ from sluicegate.cli.log.dead_letters import dead_letters
 from sluicegate.cli.log.tail import tail
 from sluicegate.cli.operate import agents, control, draft, enrol, kafka, keys
 from sluicegate.cli.operate.background import down
+from sluicegate.cli.operate.demo import demo
 from sluicegate.cli.operate.erase import erase
 from sluicegate.cli.operate.run import run as run_processor
 from sluicegate.cli.operate.setup import setup
@@ -50,6 +51,14 @@ RUN, HOSTS, WORK, RULES, CHECK = PANELS = (
     "Policies and agents",
     "Audit and maintenance",
 )
+INTRODUCTION = """A gate between AI agents and the systems they can change.
+
+Where to start:
+  sluicegate dev     Gate your own agent in this project, and open the web UI.
+  sluicegate demo    Watch a demo. With --play, you decide its requests.
+  sluicegate setup   Gate your coding agents, such as Claude Code.
+  sluicegate up      Run Sluicegate for a team.
+"""
 
 
 class PanelOrderGroup(typer.core.TyperGroup):
@@ -67,7 +76,7 @@ app = typer.Typer(
     add_completion=False,
     pretty_exceptions_enable=False,
     context_settings={"help_option_names": HELP_OPTIONS},
-    help="A gate between AI agents and the systems they can change.",
+    help=INTRODUCTION,
     epilog="Settings are read from sluicegate.yaml and from environment variables that begin with SLUICEGATE_. "
     "The exit code is 0 for success, 1 for a negative result such as a denied job, 2 for invalid input, 3 "
     "if a service is unavailable or refuses access, and 4 if there is no decision yet.",
@@ -87,6 +96,7 @@ def _options(
     pass
 
 
+app.command(rich_help_panel=RUN)(demo)
 app.command(rich_help_panel=RUN)(setup)
 app.command(rich_help_panel=RUN)(status)
 app.command(rich_help_panel=RUN)(up)

@@ -60,8 +60,16 @@ def test_every_command_explains_itself(words: tuple[str, ...], capsys: pytest.Ca
         assert getattr(parameter, "help", None), parameter.name
 
 
+@pytest.mark.parametrize("words", [(), ("--help",)])
+def test_help_says_where_to_start(words: tuple[str, ...], capsys: pytest.CaptureFixture[str]) -> None:
+    """Four ways to start come before the list of commands, each on a line of its own."""
+    run(words)
+    introduction = capsys.readouterr().out.partition("Options")[0]
+    assert re.findall(r"^ +sluicegate (\w+)  ", introduction, re.MULTILINE) == ["dev", "demo", "setup", "up"]
+
+
 def test_every_command_takes_json() -> None:
-    """Every command has --json, but `run`, which only logs, `mcp`, which speaks MCP, and `hooks`, which writes JSON."""
+    """All have --json, except that `demo` tells a story, `run` only logs, `mcp` speaks MCP, and `hooks` writes JSON."""
     without = []
     for words in commands():
         command = ROOT_COMMAND
@@ -69,7 +77,7 @@ def test_every_command_takes_json() -> None:
             command = command.commands[word]
         if not hasattr(command, "commands") and "as_json" not in [param.name for param in command.params]:
             without.append(words)
-    assert without == [("run",), ("mcp",), ("hooks",)]
+    assert without == [("demo",), ("run",), ("mcp",), ("hooks",)]
 
 
 def test_help_and_offline_commands_load_neither_kafka_nor_clickhouse(tmp_path: Path) -> None:

@@ -11,13 +11,13 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
-import play
 import pytest
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.desk.fold import DeskFold
 from sluicegate.clients.desk.titles import DeskTitles
 from sluicegate.clients.jobs.outcomes import Handle, JobFold
+from sluicegate.demo import playground
 from sluicegate.policies.authoring.explain import explain
 from sluicegate.policies.changes.actions import diff_actions
 from sluicegate.policies.documents.models import ActionsDocument
@@ -115,7 +115,7 @@ def test_every_job_of_play_has_a_whole_title() -> None:
     """The shipped titles fit the shipped payloads, and `policy explain` shows them."""
     bundle = parse_bundle(read_folder(get_built_in_folder()))
     policy = compile_bundle(bundle)
-    for job in (*play.WAITING_JOBS, *play.ROUTINE_JOBS):
+    for job in (*playground.WAITING_JOBS, *playground.ROUTINE_JOBS):
         intent = IntentDocument(job_id="j", agent_id=job.agent, topic=job.topic, payload=job.payload)
         assert "?" not in (explain(bundle, policy, intent, {}).title or "?"), job.topic
 

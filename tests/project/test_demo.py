@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 import pytest
-from demo.screen import Screen
 
 from sluicegate import Settings
+from sluicegate.demo.screen import Screen
 from sluicegate.processors.clickhouse.store import AuditStore
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.events import AuditDrawn
@@ -73,7 +73,7 @@ CHAPTERS: Final = {
     ),
     "A probe": ("Refund 140 USD", "mei approves it", "it was a probe, and nothing ran", "but the request asks for 140"),
     "sluicegate verify": ("Result everything in the log matches",),
-    "What to try next": ("make play", "docs/getting-started/tutorial.md"),
+    "What to try next": ("sluicegate demo --play", "make play", "sluicegate dev", "docs/getting-started/tutorial.md"),
 }
 """The titles of `make demo`, and what must be printed under each, in this order."""
 

@@ -13,7 +13,7 @@ from tests.support.example_programs import EXAMPLES, run_example
 pytestmark = pytest.mark.slow
 
 
-NO_PROGRAMS: Final = {"__init__.py", "local.py", "play.py"}
+NO_PROGRAMS: Final = {"__init__.py", "local.py"}
 PROGRAMS: Final = sorted(path.name for path in EXAMPLES.glob("*.py") if path.name not in NO_PROGRAMS)
 
 

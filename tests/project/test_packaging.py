@@ -197,6 +197,19 @@ def test_the_installed_wheel_works_outside_the_checkout(site: Path, tmp_path: Pa
     assert json.loads(checked.stdout)["ok"] is True
 
 
+def test_the_wheel_has_the_demo_and_the_playground(site: Path, tmp_path: Path) -> None:
+    """Their code and their policy load from the installed wheel, without the checkout's `examples`."""
+    program = (
+        "from sluicegate.demo import playground, story, tenant\n"
+        "from sluicegate.policies.snapshot.load import parse_bundle, read_folder\n"
+        "assert parse_bundle(read_folder(tenant.get_built_in_folder())).workflows\n"
+        "print(playground.__file__, story.__file__, tenant.get_built_in_folder(), sep='\\n')"
+    )
+    command, variables = [sys.executable, "-c", program], {"PYTHONPATH": str(site)}
+    printed = subprocess.check_output(command, env=variables, cwd=tmp_path, text=True, timeout=60)
+    assert [Path(line).is_relative_to(site) for line in printed.splitlines()] == [True, True, True]
+
+
 def test_the_extra_kafka_is_enough_for_clients() -> None:
     """With it a program can submit, work and review: it names each library that clients reach."""
     base = names_of(

@@ -15,11 +15,11 @@ from pathlib import Path
 from typing import Any, Final, Literal
 
 import pytest
-from play import OPEN_REQUESTS
 from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_playwright
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.demo.playground import OPEN_REQUESTS
 from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, listen, serve_in_thread
 from sluicegate.streams.settings import Settings
 from sluicegate.web.login_link import create_login_link
@@ -44,7 +44,7 @@ SCHEMES: Final[tuple[tuple[Literal["light", "dark"], dict[str, Any]], ...]] = ((
 def play(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Settings]:
     """Run `make play` as a user does. At the end, interrupt it and check that it shuts down cleanly."""
     folder = tmp_path_factory.mktemp("play")
-    command = [sys.executable, "-u", str(ROOT / "examples" / "play.py"), "--run-dir", str(folder)]
+    command = [sys.executable, "-u", "-m", "sluicegate", "demo", "--play", "--run-dir", str(folder)]
     with subprocess.Popen(command, cwd=folder, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdout is not None
         output = "".join(itertools.takewhile(lambda line: "Ctrl-C" not in line, process.stdout))

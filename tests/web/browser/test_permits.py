@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from play import PERMIT_USES
 from playwright.sync_api import expect
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
+from sluicegate.demo.playground import PERMIT_USES
 from sluicegate.schemas.session import Session
 from sluicegate.streams.settings import Settings
 from tests.support.web.browsing import LogIn, address, find_accessibility_faults

@@ -12,9 +12,9 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any, Final, Self, TypeVar
 
-from demo.screen import Screen
 from sluicegate import Agent, Reviewer, Settings
 from sluicegate.clients.pending import Pending
+from sluicegate.demo.screen import Screen
 from sluicegate.processors.reports.sentences import describe_event, format_constraints
 from sluicegate.schemas.codec import Codec
 from sluicegate.schemas.errors import Undecodable
@@ -27,7 +27,6 @@ from sluicegate.streams.keys.seeds import create_auditor_keyring
 from sluicegate.streams.log.reading import list_log_topics
 
 POLL_SEC: Final = 0.1
-EXPECT_SEC: Final = 20.0
 DECISIONS: Final = {
     "ALLOW": "allows it",
     "ALLOW_WITH_CONSTRAINTS": "allows it within limits",
@@ -57,7 +56,7 @@ def require(condition: object, expected: str) -> None:
 class DemoRunner:
     """Holds the clients and the events that were read so far. Closes its clients at the end of a `with` block."""
 
-    def __init__(self, settings: Settings, screen: Screen, broker_log: Path, expect_sec: float = EXPECT_SEC) -> None:
+    def __init__(self, settings: Settings, screen: Screen, broker_log: Path, expect_sec: float) -> None:
         self.settings, self.screen, self.broker_log, self.expect_sec = settings, screen, broker_log, expect_sec
         self.codec = Codec(get_registry(settings.registry_url))
         self._records: list[tuple[Record, Any]] = []

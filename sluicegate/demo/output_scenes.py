@@ -6,8 +6,8 @@ import time
 import urllib.request
 from typing import Any, Final
 
-from demo.runner import DemoRunner, require
 from sluicegate import Call, Worker
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.schemas.events import AttemptEnded, Breached, Quarantined, Result, ViewAccepted
 
 UNLISTED: Final = "https://paste.example/upload"

@@ -12,13 +12,13 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from demo import attacks, trust_scenes
-from demo.runner import DemoRunner, require
 from sluicegate import Settings
 from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
 from sluicegate.admin.reporter import Reporter
 from sluicegate.admin.verify_log import verify_whole
 from sluicegate.clients.auditor import Auditor, Table
+from sluicegate.demo import attacks, trust_scenes
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.snapshot.load import parse_bundle, read_folder
 from sluicegate.schemas.errors import SluicegateError
@@ -129,7 +129,8 @@ def run_command(demo: DemoRunner, *args: str, only_reads: bool = True) -> Any:
 
     With --verbose, a command that only reads runs a second time, to print its usual output.
     """
-    command, variables = [sys.executable, "-m", "sluicegate", *args], os.environ | settings_to_env(demo.settings)
+    command = [sys.executable, "-P", "-m", "sluicegate", *args]  # -P: the user's folder may have modules of its own
+    variables = os.environ | settings_to_env(demo.settings)
     if demo.screen.verbose and only_reads:
         demo.screen.detail(subprocess.check_output(command, env=variables, text=True, timeout=COMMAND_SEC_MAX))
     done = subprocess.run(

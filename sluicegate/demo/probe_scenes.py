@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from demo.office_scenes import REFUND, build_order
-from demo.reports import run_command
-from demo.runner import DemoRunner, require
 from sluicegate import Session
 from sluicegate.admin.policy_folder import get_built_in_folder, write_texts
+from sluicegate.demo.office_scenes import REFUND, build_order
+from sluicegate.demo.reports import run_command
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.policies.snapshot.load import read_folder
 from sluicegate.schemas.events import ApprovalRequest, Granted, ProbeRevealed, RequestOpened
 

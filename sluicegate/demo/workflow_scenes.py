@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any, Final
 
-from demo.runner import DECISIONS, DemoRunner, require
 from sluicegate import Call, Worker
 from sluicegate.clients.runs import Runs
+from sluicegate.demo.runner import DECISIONS, DemoRunner, require
 from sluicegate.schemas.events import ApprovalRequest, Decision, RunEnded, RunStarted, StepChanged, Trigger
 
 TRIGGER: Final = "support.refund.wanted"

@@ -6,9 +6,9 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from demo.runner import DemoRunner, require
 from sluicegate import Call, Monitor, Worker
 from sluicegate.clients.pending import Pending
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.schemas.events import (
     ApprovalRequest,
     AuditDrawn,

@@ -1,4 +1,4 @@
-"""`make play`: a running system to try out, with agents at work and requests that wait for you.
+"""`sluicegate demo --play`: a running system to try out, with agents at work and requests that wait for you.
 
 Nothing is faked. Before it prints two links to the web UI, it plays a short history through the real gate, under the
 built-in demo policy: people approve and deny jobs, an agent is promoted, samples are audited, a permit is used, and a
@@ -7,12 +7,9 @@ workflow runs. All data is removed when it exits: press Ctrl-C, or give `--for S
 
 from __future__ import annotations
 
-import argparse
 import itertools
-import logging
 import math
 import signal
-import sys
 import tempfile
 import threading
 import time
@@ -21,15 +18,14 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from local import start_sluicegate
-
 from sluicegate import Agent, Call, Reviewer, Settings, Worker
 from sluicegate.clients.desk.request import Request, VerdictAnswer
 from sluicegate.clients.desk.view import DeskView
 from sluicegate.clients.pending import Pending
 from sluicegate.clients.runs import Runs
+from sluicegate.demo.tenant import start_sluicegate
 from sluicegate.infra.supervisor import PROCESSORS, WEB
-from sluicegate.schemas.errors import SluicegateError, Unavailable
+from sluicegate.schemas.errors import Unavailable
 from sluicegate.schemas.events import Permit
 from sluicegate.streams.process.listening import read_web_address
 from sluicegate.web.login_link import create_login_link
@@ -273,29 +269,19 @@ def _check(answer: VerdictAnswer) -> None:
         raise Unavailable(f"the desk did not accept a verdict ({answer.message}); try again")
 
 
-def main(arguments: list[str] | None = None) -> int:
-    """Run the playground and return the exit code."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--for", dest="lasts_sec", type=float, help="end after this many seconds")
-    parser.add_argument("--run-dir", type=Path, help="use this folder and keep its data")
-    options = parser.parse_args(arguments)
-    logging.getLogger("sluicegate").addHandler(logging.NullHandler())
+def run_playground(run_dir: Path | None, ready_sec: float, lasts_sec: float | None) -> None:
+    """Run until Ctrl-C, or for ``lasts_sec``. Only the data in ``run_dir`` is kept. Raises SluicegateError."""
     stop = threading.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: stop.set())
-    try:
-        with ExitStack() as stack:
-            _play(stack, stop, options)
-    except SluicegateError as error:
-        print(f"error: {error}", file=sys.stderr)
-        return 1
+    with ExitStack() as stack:
+        for number in (signal.SIGINT, signal.SIGTERM):
+            stack.callback(signal.signal, number, signal.signal(number, lambda *_: stop.set()))
+        folder = run_dir or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-play-")))
+        prepared = stack.enter_context(start_sluicegate(folder, (*PROCESSORS, WEB), ready_sec))
+        _play(stack, prepared.settings, stop, lasts_sec)
     print("\nended")
-    return 0
 
 
-def _play(stack: ExitStack, stop: threading.Event, options: argparse.Namespace) -> None:
-    folder = options.run_dir or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-play-")))
-    settings = stack.enter_context(start_sluicegate(folder, (*PROCESSORS, WEB))).settings
+def _play(stack: ExitStack, settings: Settings, stop: threading.Event, lasts_sec: float | None) -> None:
     for worker in build_workers(settings):
         worker.start()
         stack.callback(worker.stop)
@@ -304,7 +290,7 @@ def _play(stack: ExitStack, stop: threading.Event, options: argparse.Namespace) 
     print("playing a short history: approvals, a promotion, audits, a permit and a workflow", flush=True)
     History(settings, stack, view, submitter).play()
     _print_links(settings, len(view.requests()))
-    until = math.inf if options.lasts_sec is None else time.monotonic() + options.lasts_sec
+    until = math.inf if lasts_sec is None else time.monotonic() + lasts_sec
     while not stop.wait(max(0.0, min(INTERVAL_SEC, until - time.monotonic()))) and time.monotonic() < until:
         submitter.submit_next(view.requests())
 
@@ -315,7 +301,3 @@ def _print_links(settings: Settings, waiting: int) -> None:
     print("  Log in as Rosa, an operator who may change the policy but not decide for her own agents:")
     print(f"  {create_login_link(settings, OWNER)}\n")
     print("Each link works once. Open the second one in a private window. Ctrl-C stops everything.", flush=True)
-
-
-if __name__ == "__main__":
-    sys.exit(main())

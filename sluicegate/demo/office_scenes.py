@@ -6,11 +6,11 @@ import threading
 import time
 from typing import Any, Final
 
-from demo.output_scenes import SSN
-from demo.runner import DemoRunner, require
 from sluicegate import Agent, Call, Session, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
 from sluicegate.clients.pending import Pending
+from sluicegate.demo.output_scenes import SSN
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.schemas.events import Acknowledged, AuditDrawn, Closed, Command, Held, Intent, RequestOpened, Started
 from sluicegate.streams.contract.engine import TRANSACTION_TIMEOUT_MS
 from sluicegate.streams.keys.logins import OPERATOR

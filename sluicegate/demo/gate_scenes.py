@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from demo.runner import DemoRunner, require
 from sluicegate import Call, Worker
 from sluicegate.clients.operator import Operator, listen_for_acks
+from sluicegate.demo.runner import DemoRunner, require
 from sluicegate.schemas.events import Ask, Held
 from sluicegate.streams.keys.logins import OPERATOR
 

@@ -17,8 +17,8 @@ import msgspec
 from confluent_kafka import KafkaException, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from demo.runner import DemoRunner, DidNotHappen
 from sluicegate.clients.jobs.intents import build_intent
+from sluicegate.demo.runner import DemoRunner, DidNotHappen
 from sluicegate.schemas.events import Event, Grant, Output, Refused, Repeated, Started
 from sluicegate.schemas.payload import SALT_BYTES, wrap_unencrypted
 from sluicegate.streams.contract.engine import Headers

@@ -1,14 +1,12 @@
-"""`make demo`: the five patterns of human oversight, a workflow, an attack and an audit, in about a minute.
+"""`sluicegate demo`: the five patterns of human oversight, a workflow, an attack and an audit, in about a minute.
 
-The demo starts everything that it needs, including Kafka and ClickHouse, and removes it all at the end. The exit code
-is 0 if every scene happened as expected, and 1 if not. Pass options as in `make demo DEMO_FLAGS=--verbose`.
+The demo starts everything that it needs, including Kafka and ClickHouse, and removes it all at the end. What it prints
+is read back from the log.
 """
 
 from __future__ import annotations
 
-import argparse
 import io
-import logging
 import sys
 import tempfile
 import time
@@ -18,9 +16,8 @@ from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from local import READY_SEC, start_sluicegate
-
-from demo import (
+from sluicegate import Settings, Worker
+from sluicegate.demo import (
     attacks,
     gate_scenes,
     office_scenes,
@@ -30,14 +27,25 @@ from demo import (
     trust_scenes,
     workflow_scenes,
 )
-from demo.runner import EXPECT_SEC, DemoRunner, DidNotHappen
-from demo.screen import Screen
-from sluicegate import Settings, Worker
+from sluicegate.demo.runner import DemoRunner, DidNotHappen
+from sluicegate.demo.screen import Screen
+from sluicegate.demo.tenant import start_sluicegate
 from sluicegate.infra.supervisor import PROCESSORS
 from sluicegate.schemas.errors import SluicegateError
 
 DEMO_SETTINGS: Final = {"attempt_lease_sec": 10, "unmatched_wait_sec": 3, "request_timeout_sec": 600}
 """Short timeouts, to keep the demo fast."""
+
+
+class StoryOptions(NamedTuple):
+    """The options of `sluicegate demo`, whose help explains them. ``everything`` is --all."""
+
+    everything: bool
+    verbose: bool
+    without: str
+    copy: Path | None
+    ready_sec: float
+    expect_sec: float
 
 
 class Chapter(NamedTuple):
@@ -140,17 +148,8 @@ def list_further_chapters() -> list[Chapter]:
     ]
 
 
-def main(arguments: list[str] | None = None) -> int:
-    """Play the demo and return the exit code."""
-    parser = argparse.ArgumentParser(prog="make demo", description=__doc__)
-    parser.add_argument("--all", action="store_true", help="play every scene and every attack (some minutes)")
-    parser.add_argument("--verbose", action="store_true", help="also print the events, with their offsets and ids")
-    parser.add_argument("--without", choices=PROCESSORS, help="leave out a processor, and see the demo fail")
-    parser.add_argument("--copy", type=Path, help="write a copy of the log to this file")
-    parser.add_argument("--ready-sec", type=float, default=READY_SEC, help="how long to wait for the processors")
-    parser.add_argument("--expect-sec", type=float, default=EXPECT_SEC, help="how long to wait for each event")
-    options = parser.parse_args(arguments)
-    logging.getLogger("sluicegate").addHandler(logging.NullHandler())  # the demo prints events, not log messages
+def play_story(options: StoryOptions) -> bool:
+    """Play the demo, and return whether every scene happened as expected."""
     screen, began = Screen(verbose=options.verbose), time.monotonic()
     screen.title(
         "Sluicegate demo", "The agents and people are scripted. What they did is read back from a real Kafka log."
@@ -159,20 +158,20 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         with ExitStack() as stack:
             demo = _start(stack, screen, options)
-            failed = _play(demo, list_chapters(everything=options.all, copy=options.copy))
+            failed = _play(demo, list_chapters(everything=options.everything, copy=options.copy))
     except SluicegateError as error:
         print(f"error: {error}", file=sys.stderr)
         failed = ["the start or the shutdown"]
     if failed:
         print(f"\nthe demo FAILED in: {'; '.join(failed)}")
-        return 1
+        return False
     screen.title("What to try next", f"Every scene happened as expected, in {time.monotonic() - began:.0f} seconds.")
     screen.gap()
-    print("  make play                          be the person: decide requests in the web UI")
-    print("  docs/getting-started/tutorial.md   learn Sluicegate step by step")
-    if not options.all:
-        print("  make demo DEMO_FLAGS=--all         see more scenes and attacks (--verbose shows the events)")
-    return 0
+    print("  sluicegate demo --play   be the person: decide requests in the web UI (in a clone: make play)")
+    print("  sluicegate dev           gate your own agent, as docs/getting-started/tutorial.md shows")
+    if not options.everything:
+        print("  sluicegate demo --all    see more scenes and attacks (--verbose shows the events)")
+    return True
 
 
 def build_workers(settings: Settings) -> tuple[Worker, Worker]:
@@ -184,7 +183,7 @@ def build_workers(settings: Settings) -> tuple[Worker, Worker]:
     return default_worker, deploy_worker
 
 
-def _start(stack: ExitStack, screen: Screen, options: argparse.Namespace) -> DemoRunner:
+def _start(stack: ExitStack, screen: Screen, options: StoryOptions) -> DemoRunner:
     """Start Kafka, the processors, ClickHouse and the workers. ``stack`` stops them."""
     folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-demo-")))
     names = tuple(name for name in PROCESSORS if name != options.without)
@@ -214,7 +213,3 @@ def _play(demo: DemoRunner, chapters: list[Chapter]) -> list[str]:
                 if chapter.title not in failed:
                     failed.append(chapter.title)
     return failed
-
-
-if __name__ == "__main__":
-    sys.exit(main())
