@@ -260,10 +260,10 @@ def test_commands_use_the_gate_unless_they_have_another(cli: Cli, monkeypatch: p
 @pytest.mark.usefixtures("home")
 def test_status_says_what_to_run(cli: Cli) -> None:
     """It tells missing hooks, a gate that the next prompt starts, and one that was stopped on purpose apart."""
-    result = cli("status")
-    assert (result.code, "Codex: no hooks gate it in this folder; run `sluicegate setup`" in result.out) == (1, True)
     setup._write_gate_files("enforce")
     setup._write_start_script(NOWHERE)
+    result = cli("status")
+    assert (result.code, "Codex: no hooks gate it in this folder; run `sluicegate setup`" in result.out) == (1, True)
     assert "the setup was interrupted" in cli("status").out
     install_for(NOWHERE, "sgt_a", "claude", "codex")
     assert cli("status", "--json").json()["gate"]["state"] == "not running"
@@ -273,6 +273,47 @@ def test_status_says_what_to_run(cli: Cli) -> None:
     cli("down")
     result = cli("status", "--json")
     assert (result.code, result.json()["gate"]["state"], len(result.json()["problems"])) == (1, "stopped", 1)
+
+
+def test_status_without_hooks_is_only_about_the_gate(home: Path, cli: Cli) -> None:
+    """Somebody who has coding agents, but has never asked for hooks, is not told that they are unprotected."""
+    result = cli("status")
+    assert (result.code, "`sluicegate dev` for your own agent" in result.out) == (1, True)
+    assert re.findall("Codex|hooks|protected", result.out) == []
+    Path(".sluicegate").mkdir()
+    result = cli("status", "--json")
+    assert (result.code, result.json()["gate"]["state"], result.json()["protected"]) == (1, "not running", None)
+    with background.lock_run_folder(Path(".sluicegate")):
+        assert cli("status", "--json").json()["gate"]["state"] == "starting"
+        background.write_ready_document(Path(".sluicegate"), {"pid": os.getpid(), "api": NOWHERE, "page": NOWHERE})
+        result = cli("status")
+        assert (result.code, "services are not ready: api, gate" in result.out) == (1, True)
+
+
+@pytest.mark.kafka
+def test_status_asks_the_agent_api_that_the_environment_names(
+    home: Path, cli: Cli, api_tenant: ApiTenant, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A developer who uses a company's gate has neither a run folder nor a Kafka login."""
+    monkeypatch.setenv("SLUICEGATE_URL", api_tenant.url)
+    assert cli("status")[:2] == (0, f"gate: running\n  agent API: {api_tenant.url}\n")
+    monkeypatch.setenv("SLUICEGATE_URL", NOWHERE)
+    result = cli("status")
+    assert (result.code, f"the agent API at {NOWHERE} is not ready" in result.out) == (1, True)
+
+
+@pytest.mark.kafka
+def test_the_gate_of_a_folder_does_not_change_the_exit_code_for_hooks(
+    home: Path, cli: Cli, api_tenant: ApiTenant
+) -> None:
+    """The coding agents are protected although a project's own gate is down, or its settings are damaged."""
+    install_for(api_tenant.url, api_tenant.token, "claude", "codex")
+    Path(".sluicegate").mkdir()
+    result = cli("status")
+    assert (result.code, "gate of this folder: not running" in result.out) == (0, True)
+    Path("sluicegate.yaml").write_text("partitions: many")
+    result = cli("status", "--json")
+    assert (result.code, "`partitions`" in result.json()["other_gate"]["problem"]) == (0, True)
 
 
 @pytest.mark.kafka
@@ -637,6 +678,7 @@ def test_from_setup_to_removal(home: Path, cli: Cli) -> None:
     status = cli("status", "--json").json()
     assert (status["protected"], status["gate"]["pid"] != old_pid) == (True, True), status
     assert all(agent["heard_at_ms"] for agent in status["agents"])
+    assert (status["gate"]["policy"][:3], status["gate"]["paused"], status["other_gate"]) == ("v1:", [], None)
 
     token = get_path(own_gate.TOKEN_FILE).read_text()
     assert cli("setup", "--yes", "--mode", "observe", "--json").json()["mode"] == "observe"

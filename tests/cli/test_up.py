@@ -69,6 +69,28 @@ def test_up_runs_every_service_in_five_processes(up: Tenant) -> None:
     assert up.ready["policy_snapshot"].startswith("v1:")
 
 
+def test_status_reports_the_running_gate(cli: Cli, up: Tenant, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It shows the addresses, the policy, the pauses and the requests, also from a host on which `up` does not run."""
+    monkeypatch.setenv("HOME", str(tmp_path))  # without hooks for coding agents
+    _, request = cli.submit_held_job()
+    until(lambda: request in cli("approvals", "list", "--as", "rosa").out)
+    assert cli("control", "pause", "tag:nothing").code == 0
+    here = cli("status", "--json")
+    elsewhere = tmp_path / "elsewhere"
+    shutil.copytree(Path(up.ready["run_dir"]) / "keys", elsewhere / "keys")
+    with monkeypatch.context() as patch:
+        patch.setenv("SLUICEGATE_RUN_DIR", str(elsewhere))
+        there = cli("status")
+    assert cli("control", "resume", "tag:nothing").code == 0
+    assert cli("approvals", "deny", request, "--as", "ken", "--reason", "only a test").code == 0
+    expected = {name: up.ready[name] for name in ("pid", "run_dir", "page", "api")}
+    expected |= {"state": "running", "problem": None, "kafka": up.ready["bootstrap"], "paused": ["tag:nothing"]}
+    expected |= {"policy": up.ready["policy_snapshot"], "waiting_requests": 1}
+    assert (here.code, here.json()["gate"]) == (0, expected)
+    assert (there.code, there.out.splitlines()[0]) == (0, "gate: running"), there
+    assert there.out.endswith("  paused: tag:nothing\n  waiting requests: 1\n")
+
+
 def test_a_denial_reaches_the_agent_with_its_reason(cli: Cli) -> None:
     """A held job is listed, shown whole, denied; the agent's status says denied, by whom and why; exit 1."""
     job, request = cli.submit_held_job()

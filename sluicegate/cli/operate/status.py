@@ -1,25 +1,26 @@
-"""The command `sluicegate status`, which says whether the user's coding agents are protected.
+"""The command `sluicegate status`, which reports the running gate, and whether the user's coding agents are protected.
 
-It asks the gate with the URL and the token that each agent's hooks use, so it also checks hooks for a company's gate.
-It changes nothing, and does not start the gate.
+`gate_status.py` finds and describes the gate of the current folder. This module adds the gate of `setup` and the hooks,
+but only for a user who has installed any. It asks the gate with the URL and the token that each agent's hooks use, so
+it also checks hooks for a company's gate. The command changes nothing, and does not start a gate.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import socket
 import time
-from contextlib import closing, suppress
+from contextlib import suppress
 from dataclasses import asdict, dataclass
-from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 import typer
 
-from sluicegate.cli.operate import background, setup_older
+from sluicegate.cli.configuration import select_own_gate
+from sluicegate.cli.operate import background, gate_status, setup_older
+from sluicegate.cli.operate.gate_status import ANSWER_SEC_MAX, GateStatus
 from sluicegate.cli.operate.setup import find_own_url
 from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import NEGATIVE, Output
@@ -33,9 +34,11 @@ if TYPE_CHECKING:
     from sluicegate.coding_agents.common.agent import CodingAgent
     from sluicegate.coding_agents.common.hook_script import Connection
 
-ANSWER_SEC_MAX: Final = 5.0
-_NEEDED_SERVICES: Final = ("api", "gate", "outputs", "keys", "desk")
 _RUN_SETUP: Final = "run `sluicegate setup`"
+_NO_GATE: Final = (
+    "no gate runs for this folder; start one with `sluicegate dev` for your own agent, `sluicegate setup` for coding "
+    "agents, or `sluicegate up` for a team"
+)
 
 
 @dataclass
@@ -54,28 +57,67 @@ class AgentStatus:
 
 
 def status(as_json: JsonOption = False) -> None:
-    """Check whether your coding agents are protected, and say how to fix what is wrong.
+    """Show which gate is running, and say how to fix what is wrong.
 
-    The command shows whether the gate of `sluicegate setup` runs. For each coding agent, it shows whether the hooks are
-    installed and can run, which mode applies, and when a hook last got an answer. The exit code is 1 if something is
-    wrong. Observe mode does not count as wrong.
+    The command finds the gate that runs in this folder, that your settings name, or that `sluicegate setup` has
+    started. It shows the gate's addresses, its active policy, its pauses and the number of waiting requests.
+
+    If you have installed hooks for coding agents, the command also shows for each agent whether the hooks can run,
+    which mode applies, and when a hook last got an answer.
+
+    The exit code is 1 if something is wrong, or if no gate runs. A pause and observe mode do not count as wrong. If you
+    have hooks, only the hooks and their gate determine the exit code.
     """
-    from sluicegate.coding_agents.registry import find_agents
-
     out = Output(as_json)
     try:
-        gate, gate_problem = _check_own_gate()
-        down_url = find_own_url() if gate_problem else None
-        agents = [_check_agent(program, down_url) for program in find_agents()]
+        problems = _report_hooks(out) if _has_hooks() else _report_folder_gate(out)
     except OSError as error:
         raise Unavailable(f"a file cannot be read ({error}); correct that, and run this again") from None
-    problems = [gate_problem] if gate_problem else []
+    for problem in problems:
+        out.say(f"problem: {escape_line(problem, 1000)}")
+    if problems:
+        raise typer.Exit(NEGATIVE)
+
+
+def _has_hooks() -> bool:
+    """Return whether the user wants coding agents to be gated, in this folder or in any other."""
+    from sluicegate.coding_agents.claude_code.install import read_projects
+    from sluicegate.coding_agents.registry import AGENTS
+
+    return bool(own_gate.is_set_up() or read_projects() or any(agent.read_connection() for agent in AGENTS.values()))
+
+
+def _report_folder_gate(out: Output) -> list[str]:
+    """Print the status for a user without hooks, and return the problems."""
+    gate = gate_status.check_folder_gate(out) or GateStatus("not set up", _NO_GATE)
+    problems = [gate.problem] if gate.problem else []
+    out.print_json({"protected": None, "gate": asdict(gate), "other_gate": None, "agents": [], "problems": problems})
+    gate_status.print_gate(out, gate, "gate")
+    return problems
+
+
+def _report_hooks(out: Output) -> list[str]:
+    """Print the status for a user with hooks, and return the problems of the hooks and of the gate of `setup`."""
+    from sluicegate.coding_agents.registry import find_agents
+
+    gate, other_gate = _check_own_gate(out), _find_other_gate(out)
+    down_url = find_own_url() if gate.problem else None
+    agents = [_check_agent(program, down_url) for program in find_agents()]
+    problems = [gate.problem] if gate.problem else []
     problems += [f"{agent.title}: {agent.problem}" for agent in agents if agent.problem]
     if not agents:
         problems.append(f"no coding agent was found; install one, and {_RUN_SETUP}")
     is_protected = not problems and all(agent.mode == "enforce" for agent in agents)
-    out.print_json({"protected": is_protected, "gate": gate, "agents": [*map(asdict, agents)], "problems": problems})
-    out.say(f"gate: {gate['state']}" + (f" as process {gate['pid']}, web UI at {gate['page']}" if gate["page"] else ""))
+    gates = {"gate": asdict(gate), "other_gate": None if other_gate is None else asdict(other_gate)}
+    out.print_json({"protected": is_protected, **gates, "agents": [*map(asdict, agents)], "problems": problems})
+    if other_gate is not None:
+        gate_status.print_gate(out, other_gate, "gate of this folder")
+        if other_gate.problem:
+            out.say(f"  note: {escape_line(other_gate.problem, 1000)}")
+    if other_gate is None:
+        gate_status.print_gate(out, gate, "gate")
+    elif own_gate.is_set_up():
+        gate_status.print_gate(out, gate, "gate of `setup`")
     rows = [[agent.title, agent.hooks, agent.mode, _format_age(agent.heard_at_ms)] for agent in agents]
     out.print_table(("agent", "hooks", "mode", "last heard"), rows, "no coding agents")
     for agent in agents:
@@ -83,73 +125,70 @@ def status(as_json: JsonOption = False) -> None:
             out.say(f"sandbox: {agent.title} confines tests and scripts in this folder")
         elif agent.confined is False and agent.mode == "enforce" and agent.problem is None:
             out.say("sandbox: this project is not confined; `sluicegate hooks install --confine` confines it")
-    for problem in problems:
-        out.say(f"problem: {escape_line(problem, 1000)}")
-    if problems:
-        raise typer.Exit(NEGATIVE)
-    observed = "not protected yet: observe mode only records; `sluicegate policy enforce` ends it"
-    out.say("protected: risky calls wait for a person" if is_protected else observed)
+    if not problems:
+        observed = "not protected yet: observe mode only records; `sluicegate policy enforce` ends it"
+        out.say("protected: risky calls wait for a person" if is_protected else observed)
+    return problems
 
 
-def _check_own_gate() -> tuple[dict[str, Any], str | None]:
+def _find_other_gate(out: Output) -> GateStatus | None:
+    """Check the gate of this folder, unless it is that of `setup`. Its errors must not stop the check of the hooks."""
+    from sluicegate.streams.settings import find_run_dir
+
+    try:
+        if own_gate.is_set_up() and find_run_dir().resolve() == own_gate.get_path(own_gate.RUN_DIR).resolve():
+            return None
+        gate = gate_status.check_folder_gate(out)
+    except (SluicegateError, OSError) as error:
+        return GateStatus("unknown", str(error))
+    is_own = gate is not None and own_gate.is_set_up() and gate.api is not None and gate.api == find_own_url()
+    return None if is_own else gate
+
+
+def _check_own_gate(out: Output) -> GateStatus:
     """Return the state of the gate of `setup`, and what is wrong with it."""
-    from sluicegate.infra.supervisor import read_last_lines
-
-    gate: dict[str, Any] = {"state": "not set up", "pid": None, "page": None}
     if not own_gate.is_set_up():
-        return gate, None
+        return GateStatus("not set up")
     run_dir = own_gate.get_path(own_gate.RUN_DIR)
     pid = background.find_running_pid(run_dir)
     if setup_older.has_old_run_folder():
         advice = f"{_RUN_SETUP}, which sets its log aside and keeps your policy"
-        return gate | {"state": "outdated", "pid": pid}, f"an older version has set up the gate; {advice}"
-    if pid is not None and (document := background.read_ready_document(run_dir, pid)) is not None:
-        return {"state": "running", "pid": pid, "page": document["page"]}, _check_services(run_dir, document)
-    if pid is not None:
-        advice = f"wait a moment, or see {run_dir / background.LOG_FILE}"
-        return gate | {"state": "starting", "pid": pid}, f"the gate is still starting; {advice}"
-    if (run_dir / background.STOPPED_FILE).exists():
-        return gate | {"state": "stopped"}, f"`sluicegate down` has stopped the gate; {_RUN_SETUP} to start it"
+        return GateStatus("outdated", f"an older version has set up the gate; {advice}", pid)
+    if pid is None and (run_dir / background.STOPPED_FILE).exists():
+        return GateStatus("stopped", f"`sluicegate down` has stopped the gate; {_RUN_SETUP} to start it")
+    if pid is None:
+        return GateStatus("not running", _explain_not_running(run_dir))
+    gate = gate_status.read_up(run_dir, pid)
+    if gate.problem is None and gate.api != find_own_url():
+        gate.problem = f"the gate has moved to {gate.api}, where the hooks do not look for it; {_RUN_SETUP}"
+    if gate.problem is None:
+        gate.problem = gate_status.check_services(run_dir, "run `sluicegate down`, and then `sluicegate setup`")
+    if gate.problem is None:
+        with select_own_gate():
+            gate_status.add_details(out, gate)
+    return gate
+
+
+def _explain_not_running(run_dir: Path) -> str:
+    """Say why the gate of `setup` does not run, although nobody has stopped it, and what to do."""
+    from sluicegate.infra.supervisor import read_last_lines
+
     url, token = own_gate.read_access()
     if not token:
-        return gate | {"state": "not running"}, f"the setup was interrupted; {_RUN_SETUP} again"
+        return f"the setup was interrupted; {_RUN_SETUP} again"
     if errors := [line for line in read_last_lines(run_dir / background.LOG_FILE, 3) if line.startswith("error: ")]:
-        return gate | {"state": "not running"}, f"the gate has ended with this {errors[-1]}; then {_RUN_SETUP}"
+        return f"the gate has ended with this {errors[-1]}; then {_RUN_SETUP}"
     if _is_port_taken(url):
         advice = f"stop that program, or set another `api_port` in {own_gate.get_path(own_gate.SETTINGS_FILE)}"
-        return gate | {"state": "not running"}, f"another program listens at {url}; {advice}; then {_RUN_SETUP}"
+        return f"another program listens at {url}; {advice}; then {_RUN_SETUP}"
     advice = f"the next prompt starts it; if that fails, {_RUN_SETUP}, which starts it and shows any error"
-    return gate | {"state": "not running"}, f"the gate is not running, but {advice}"
+    return f"the gate is not running, but {advice}"
 
 
 def _is_port_taken(url: str) -> bool:
     parts = urlsplit(url)
     with suppress(OSError), socket.create_connection((parts.hostname, parts.port or 80), ANSWER_SEC_MAX):
         return True
-    return False
-
-
-def _check_services(run_dir: Path, document: dict[str, Any]) -> str | None:
-    """Ask each service that a call needs whether it is ready. ``document`` is what `up` has written at its start."""
-    if document["api"] != find_own_url():
-        return f"the gate has moved to {document['api']}, where the hooks do not look for it; {_RUN_SETUP}"
-    if silent := [name for name in _NEEDED_SERVICES if not _is_service_ready(run_dir, name)]:
-        advice = f"see {run_dir / 'logs'}; if that lasts, run `sluicegate down`, and then `sluicegate setup`"
-        return f"calls are blocked, because these services are not ready: {', '.join(silent)}; {advice}"
-    return None
-
-
-def _is_service_ready(run_dir: Path, name: str) -> bool:
-    from http.client import HTTPConnection, HTTPException
-
-    from sluicegate.streams.contract.services import get_ready_path
-
-    with suppress(OSError, ValueError, KeyError, HTTPException):
-        # The file also says whether the service is ready, but a process that hangs cannot correct it.
-        port = json.loads(get_ready_path(run_dir, name, "0").read_bytes())["health_port"]
-        with closing(HTTPConnection("127.0.0.1", port, timeout=ANSWER_SEC_MAX)) as connection:
-            connection.request("GET", "/ready")
-            return connection.getresponse().status == HTTPStatus.OK
     return False
 
 
