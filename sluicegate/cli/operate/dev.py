@@ -21,6 +21,7 @@ from sluicegate.admin.policy_folder import is_built_in, resolve_policy_folder
 from sluicegate.cli.configuration import load_settings
 from sluicegate.cli.operate.background import write_ready_document
 from sluicegate.cli.operate.up import describe_ready, hold_tenant, report_changes, run_services
+from sluicegate.cli.options import JsonOption
 from sluicegate.cli.output import Output
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.streams.keys.logins import OPERATOR
@@ -37,6 +38,7 @@ RETRY_SEC: Final = 5.0
 
 def dev(
     policies: Annotated[str, Option(metavar="FOLDER", help="The policy folder. By default it is `policies`.")] = "",
+    as_json: JsonOption = False,
 ) -> None:
     """Start Sluicegate for your own agent in this folder, and open the web UI.
 
@@ -54,7 +56,7 @@ def dev(
     from sluicegate.admin.partitions import choose_partitions
     from sluicegate.admin.prepare import check_run_dir, prepare
 
-    out, settings = Output(False), load_settings()
+    out, settings = Output(as_json), load_settings()
     check_run_dir(settings)
     check_can_develop(settings)
     folder = resolve_policy_folder(settings, policies)
@@ -81,6 +83,7 @@ def _attend(
     out.say("ready: your agent finds Sluicegate by itself if it runs in this folder")
     out.say(f"web UI: {link}")
     out.say(f"that link works once; `sluicegate reviewers login {developer}` prints another")
+    out.print_json({**document, "login": link})
     threading.Thread(target=_open_browser, args=(link,), daemon=True).start()
     watcher, statuses = FolderWatcher(settings, folder, f"{document['page']}/project", out), dict[str, str]()
     while True:
