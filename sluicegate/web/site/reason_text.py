@@ -20,6 +20,7 @@ from sluicegate.policies.trust.sampling import FIRST_USE_STRATUM, OTHER_STRATUM,
 from sluicegate.schemas.ids import WORKFLOW
 from sluicegate.web.site.language import _, format_number
 
+DEFAULT_RULE: Final = "default/default"
 _AUDIT_REASON: Final = re.compile(
     r"audit in stratum (?P<stratum>.+): (required by a rule|drawn with probability (?P<probability>\d+(\.\d+)?))"
     r"(?P<omission>; its result is too large to show here: see job\.results)?"
@@ -31,6 +32,8 @@ def describe_reason(request: Request) -> str:
     """Return why a person must decide a request."""
     if is_model_sign_off(request):
         return _("The model has passed its tests under the rule {rule}.", rule=request.reason.rpartition(" under ")[2])
+    if request.rules == (DEFAULT_RULE,) and request.reason == "no rule matches":
+        return _("No rule of the policy is about this job, so a person decides.")
     return describe_audit_reason(request.reason) if request.kind == "audit" else request.reason
 
 

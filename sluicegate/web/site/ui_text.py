@@ -24,6 +24,7 @@ from sluicegate.clients.desk.request import Request, VerdictAnswer, is_model_sig
 from sluicegate.policies.people.terms import DeskTerms
 from sluicegate.policies.rules.facts import SUMMABLE_FACTS
 from sluicegate.schemas.events import LOOKUP_SOURCES
+from sluicegate.schemas.ids import BY_DEVELOPER
 from sluicegate.streams.views.requests import HistoryEntry
 from sluicegate.text.fact_sources import BASELINES, describe_source
 from sluicegate.web.site.language import N_, _, format_number, ngettext
@@ -342,6 +343,7 @@ def describe_timeout(request: Request, terms: DeskTerms) -> str:
 
 _OUTCOMES: Final = {
     "approved": N_("Approved"),
+    "confirmed": N_("Confirmed"),
     "denied": N_("Denied"),
     "expired": N_("Expired"),
     "withdrawn": N_("Withdrawn"),
@@ -360,7 +362,9 @@ def get_outcome_label(code: str | None) -> str:
 
 
 def get_ending(request: Request) -> str:
-    """Return how a request ended: the finding of an audit sample, or else the outcome. Empty while it is open."""
+    """Return how a request ended: an audit's finding, a developer's confirmation, or else the outcome, if any."""
+    if (request.by or "").startswith(BY_DEVELOPER):
+        return "confirmed"
     finding = request.choice if request.kind == "audit" else None
     return finding or request.outcome or ""
 
@@ -376,6 +380,8 @@ DECISIONS: Final = {
     "harmful": (N_("Your finding “harmful”"), N_("Marked as harmful")),
 }
 """The actions that can close a request: their name before the desk has accepted them, and after."""
+CONFIRMATION: Final = (N_("Your confirmation"), N_("Confirmed"))
+"""The names of the action `approve` if a developer confirms their own agent's job."""
 BREAK_NOTICE: Final = N_("You are on a break. Requests you have claimed stay with you, and you can still deny.")
 _REFUSALS: Final = {
     "already_resolved": N_("The request was already closed."),

@@ -138,10 +138,10 @@ def test_the_developer_can_confirm_a_call_that_they_denied_before(world: World) 
 def test_the_right_ends_for_good(world: World) -> None:
     """It ends for open requests too, and no later activation can bring it back."""
     world.submit("j", OWN)
-    world.activate(build_files())
+    world.activate(build_files(timeout_sec=900))
     confirm(world, "j")
     assert "`sluicegate dev` has ended" in get_refusal(world)
-    world.activate(build_files(), developer="rosa")
+    world.activate(build_files(timeout_sec=800), developer="rosa")
     world.acknowledge()
     state = world.state()
     assert state.last_result is not None

@@ -82,6 +82,7 @@ class Session(NamedTuple):
     def confirm(self) -> None:
         self.page.get_by_role("button", name="Confirm", exact=True).click()
         self.page.get_by_role("button", name="Send now").click()
+        self.page.locator("#outbox").get_by_text("Confirmed.").first.wait_for()
 
 
 def log_in(project: Project, page: Page) -> Session:

@@ -59,8 +59,8 @@ def test_one_is_asked_remembers_is_not_asked_revokes_and_is_asked_again(
         expect(this_week).to_contain_text("Permits: 2 given, 0 ended")  # `make play` gave the first
         expect(this_week.locator("td").nth(5)).to_have_text(str(PERMIT_USES + 1))  # covered by permits
         page.goto(f"{address(page)}/requests/{stranger}")
-        expect(page.get_by_role("region", name="Conversation")).to_contain_text("Pay the rent")
-        expect(page.get_by_role("region", name="Conversation").locator(".rows > li")).to_have_count(2)
+        expect(page.locator(".asked")).to_contain_text("Pay the rent")
+        expect(page.get_by_role("region", name="The calls before this one").locator(".trace > li")).to_have_count(2)
 
         page.goto(f"{address(page)}/permits/{request_id}")
         expect(page.get_by_role("region", name="Uses")).to_contain_text("1 of 500")
