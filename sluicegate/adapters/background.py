@@ -18,11 +18,16 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from typing import Any, Final, NamedTuple
+from itertools import dropwhile, islice, takewhile
+from typing import Any, Final, Literal, NamedTuple
 from uuid import UUID
 
 TEXT_CHARS_MAX: Final = 20_000
 """How much of a text is sent. It is more than the agent API keeps, so that the agent API marks the cut."""
+TURNS_MAX: Final = 6
+TURN_CHARS_MAX: Final = 2_000
+Turn = tuple[Literal["user", "agent", "tool"], str]
+"""Who has written a message of a chat, and its text. Of a tool's result, only its place in the chat matters."""
 
 
 class Background(NamedTuple):
@@ -40,6 +45,8 @@ class Background(NamedTuple):
     """Identifies the agent's run or step, so that a tool which calls a tool does not count as a delegation."""
     conversation_id: str | None = None
     """The framework's conversation, if the framework does not pass it on to sub-agents."""
+    dialogue: tuple[Turn, ...] = ()
+    """What the user and the agent said just before ``message``, which may be no more than "yes"."""
 
     def to_json(self, url: str, options: Mapping[str, Any]) -> dict[str, Any]:
         """Return the `background` of a submission to ``url``, without what the call's own ``options`` replace."""
@@ -52,6 +59,8 @@ class Background(NamedTuple):
         if options.get("context", {}) is not None:
             sent["reason"] = _repair(self.reason[:TEXT_CHARS_MAX])
             sent["agents"] = [*map(_repair, self.agents)] if len(self.agents) > 1 else []
+            if session is not None:
+                sent["dialogue"] = [{"by": by, "text": _repair(text)} for by, text in self.dialogue]
         if "parents" not in options and url == self.parent_url:  # another gate would deny a job with this parent
             sent["parent"] = self.parent
         return {name: value for name, value in sent.items() if value}
@@ -87,26 +96,44 @@ def describe_call(
     agents: Sequence[str],
     *,
     message: str = "",
+    chat: Sequence[Turn] = (),
     user: object = None,
     reason: str = "",
     step: object = None,
     outer: Background | None = None,
 ) -> Background:
-    """Return the background of a call from what its own run says, and from the ``outer`` or else the current one."""
+    """Return the background of a call from what its own run says, and from the ``outer`` or else the current one.
+
+    ``chat`` has the run's messages, oldest first. Like ``message``, it counts only for the outermost agent.
+    """
     user_id = str(user) if isinstance(user, str | int | UUID) and user != "" else None
     outer = outer or get_background()
     if outer is None:
-        return Background(message, user_id, reason.strip(), tuple(agents), step=step)
+        return Background(message, user_id, reason.strip(), tuple(agents), step=step, dialogue=select_dialogue(chat))
     if step is not None and step == outer.step:
         return outer
     is_other_user = None not in (user_id, outer.user) and user_id != outer.user
     return outer._replace(
         message="" if is_other_user else outer.message,
+        dialogue=() if is_other_user else outer.dialogue,
         user=user_id or outer.user,
         reason=reason.strip(),
         agents=(*outer.agents, *agents),
         step=step,
     )
+
+
+def select_dialogue(chat: Sequence[Turn]) -> tuple[Turn, ...]:
+    """Return the turns between the user's latest message and the last tool call before it.
+
+    Everything older was sent with that call, and the reviewer finds it there.
+
+        >>> select_dialogue([("user", "Hi"), ("tool", ""), ("agent", "Refund 20 USD?"), ("user", "Yes"), ("tool", "")])
+        (('agent', 'Refund 20 USD?'),)
+    """
+    before_latest = islice(dropwhile(lambda turn: turn[0] != "user", reversed(chat)), 1, None)
+    turns = (turn for turn in takewhile(lambda turn: turn[0] != "tool", before_latest) if turn[1].strip())
+    return tuple((by, text[: TURN_CHARS_MAX + 1]) for by, text in islice(turns, TURNS_MAX))[::-1]
 
 
 def get_field(holder: object, name: str) -> Any:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
-from langchain_core.messages import AIMessage, HumanMessage
+from langchain_core.messages import AIMessage, HumanMessage, ToolMessage
 
-from sluicegate.adapters.background import Background, describe_call, extract_text, get_background, get_field
+from sluicegate.adapters.background import Background, Turn, describe_call, extract_text, get_background, get_field
 
 
 def find_background(config: Any, call_id: str | None, messages: Any, outer: Background | None) -> Background:
@@ -33,6 +33,7 @@ def find_background(config: Any, call_id: str | None, messages: Any, outer: Back
     return describe_call(
         [_name_agent(config, outer)],
         message="" if is_nested else _find_message(newest_first),
+        chat=[] if is_nested else [turn for turn in map(_to_turn, reversed(newest_first)) if turn is not None],
         user=_find_user(configurable),
         reason=extract_text(get_field(next(asking, None), "content")),
         step=step,
@@ -47,11 +48,16 @@ def _name_agent(config: Any, outer: Background | None) -> str:
 
 
 def _find_message(newest_first: list[Any]) -> str:
-    for message in newest_first:
-        # Middleware marks what it writes in the user's role, such as a summary of the history.
-        if isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs:
-            return extract_text(message.content)
-    return ""
+    return next((turn[1] for turn in map(_to_turn, newest_first) if turn is not None and turn[0] == "user"), "")
+
+
+def _to_turn(message: Any) -> Turn | None:
+    # Middleware marks what it writes in the user's role, such as a summary of the history.
+    if isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs:
+        return "user", extract_text(message.content)
+    if isinstance(message, AIMessage):
+        return "agent", extract_text(message.content)
+    return ("tool", "") if isinstance(message, ToolMessage) else None
 
 
 def _find_user(configurable: Any) -> object:

@@ -47,7 +47,15 @@ from agents.tool_context import ToolContext
 from agents.util import _approvals
 from pydantic import BaseModel
 
-from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_background, get_field
+from sluicegate.adapters.background import (
+    Background,
+    Turn,
+    describe_call,
+    enclose,
+    extract_text,
+    get_background,
+    get_field,
+)
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.lifecycle import LOGGER
@@ -293,18 +301,23 @@ def _name_current_conversation() -> dict[str, Any]:
     return name_conversation(None if background is None else background.conversation_id)
 
 
+def _to_turn(item: Any) -> Turn | None:
+    if (role := get_field(item, "role")) in ("user", "assistant"):
+        return "user" if role == "user" else "agent", extract_text(get_field(item, "content"))
+    return ("tool", "") if get_field(item, "type") == "function_call_output" else None
+
+
 def _describe_turn(turn: Mapping[str, Any]) -> Background:
     """Return the background of the calls in one answer of a model, from the arguments with which the SDK runs them."""
     given = turn["original_input"]
-    if not isinstance(given, str):
-        contents = (get_field(item, "content") for item in reversed(given) if get_field(item, "role") == "user")
-        given = extract_text(next(contents, None))
+    chat: list[Turn] = [("user", given)] if isinstance(given, str) else [*filter(None, map(_to_turn, given))]
     earlier = turn.get("pre_step_items") or turn.get("original_pre_step_items") or ()
     handed_off = [item.source_agent.name for item in earlier if isinstance(item, HandoffOutputItem)]
     said = filter(None, map(ItemHelpers.extract_text, turn["new_response"].output))
     background = describe_call(
         [*handed_off, turn["bindings"].public_agent.name],
-        message=given,
+        message=next((text for by, text in reversed(chat) if by == "user"), ""),
+        chat=chat,
         user=get_field(turn["context_wrapper"].context, "user_id"),
         reason="\n".join(said),
         step=id(turn["new_response"]),  # a resumed turn may pass through both wrapped functions

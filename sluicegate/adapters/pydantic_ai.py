@@ -30,7 +30,7 @@ from pydantic_ai.capabilities import AbstractCapability, CapabilityOrdering
 from pydantic_ai.messages import BinaryContent, TextContent, UserPromptPart, is_multi_modal_content, tool_return_ta
 from pydantic_ai.toolsets import AbstractToolset, ToolsetTool, WrapperToolset
 
-from sluicegate.adapters.background import Background, describe_call, enclose, extract_text, get_background
+from sluicegate.adapters.background import Background, Turn, describe_call, enclose, extract_text, get_background
 from sluicegate.adapters.client import new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
 from sluicegate.adapters.status import Failed, Status, message_of
@@ -186,10 +186,12 @@ async def _enclose_run(run: Any, background: Background) -> AsyncIterator[Any]:
 
 def _describe_call(ctx: RunContext[Any]) -> Background:
     """Return the background of a call. A sub-agent's calls belong to the conversation of the outermost agent."""
-    response = _find_response(ctx)
+    response, chat = _find_response(ctx), list(_iter_turns(ctx.messages))
+    prompts = [text for by, text in chat if by == "user"]  # a resumed run has no prompt of its own
     background = describe_call(
         [(ctx.agent and ctx.agent.name) or "agent"],
-        message=_find_message(ctx),
+        message=_extract_prompt(ctx.prompt) if ctx.prompt is not None or not prompts else prompts[-1],
+        chat=chat,
         user=ctx.user_id,
         reason=(response and response.text) or "",
         step=ctx.run_id,
@@ -207,16 +209,21 @@ def _find_response(ctx: RunContext[Any]) -> ModelResponse | None:
     return None
 
 
-def _find_message(ctx: RunContext[Any]) -> str:
-    """Return the text of the run's prompt. A resumed run has none, so it gets the last prompt in its history."""
-    content = ctx.prompt
-    if content is None:
-        for earlier, message in zip([None, *ctx.messages], ctx.messages, strict=False):
-            # What a tool returns or enqueues can be a `UserPromptPart` too, so only the start of a run counts.
-            starts_run = earlier is None or message.run_id is None or message.run_id != earlier.run_id
-            if starts_run and not any(hasattr(part, "tool_call_id") for part in message.parts):
-                prompts = [part.content for part in message.parts if isinstance(part, UserPromptPart)]
-                content = prompts[-1] if prompts else content
+def _iter_turns(messages: list[Any]) -> Iterator[Turn]:
+    for earlier, message in zip([None, *messages], messages, strict=False):
+        # What a tool returns or enqueues can be a `UserPromptPart` too, so only the start of a run counts.
+        starts_run = earlier is None or message.run_id is None or message.run_id != earlier.run_id
+        if isinstance(message, ModelResponse):
+            yield "agent", message.text or ""
+        elif any(hasattr(part, "tool_call_id") for part in message.parts):
+            yield "tool", ""
+        elif starts_run:
+            yield from (
+                ("user", _extract_prompt(one.content)) for one in message.parts if isinstance(one, UserPromptPart)
+            )
+
+
+def _extract_prompt(content: Any) -> str:
     if content is None or isinstance(content, str):
         return content or ""
     return extract_text([part.content if isinstance(part, TextContent) else part for part in content])

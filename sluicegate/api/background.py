@@ -21,22 +21,26 @@ from sluicegate.schemas.tool_definitions import NEW_TOOL_BYTES_MAX, NEW_TOOL_KEY
 REASON_CHARS_MAX: Final = 2_000
 AGENTS_MAX: Final = 32
 NAME_CHARS_MAX: Final = 100
-_ADDED_BYTES_MAX: Final = 32_768
-"""More than the JSON of the longest reason and names."""
+TURNS_MAX: Final = 6
+_NOTES_BYTES_MAX: Final = NEW_TOOL_BYTES_MAX + 1_024
+"""The room that is left for the agent API's own notes."""
+
+
+def _shorten(text: str) -> str:
+    return text if len(text) <= REASON_CHARS_MAX else text[: REASON_CHARS_MAX - 1] + "…"
 
 
 def add_to_context(context: Any, background: Background) -> Any:
-    """Return a job's context with `reason` and `agents`. A context that is no object moves to the key `context`."""
-    reason = background.reason
-    if len(reason) > REASON_CHARS_MAX:
-        reason = reason[: REASON_CHARS_MAX - 1] + "…"
+    """Return a job's context with `reason`, `agents` and `dialogue`. One that is no object moves to `context`."""
+    dialogue = [{"by": turn.by, "text": _shorten(turn.text)} for turn in background.dialogue[-TURNS_MAX:]]
     agents = [name[:NAME_CHARS_MAX] for name in background.agents[:AGENTS_MAX]]
-    added = {name: value for name, value in (("reason", reason), ("agents", agents)) if value}
+    stated = {"reason": _shorten(background.reason), "agents": agents, "dialogue": dialogue}
+    added = {name: value for name, value in stated.items() if value}
     if not added:
         return context
     if context is None:
         return added
-    if len(to_json_bytes(context)) > CONTEXT_BYTES_MAX - _ADDED_BYTES_MAX:
+    if len(to_json_bytes([context, added])) > CONTEXT_BYTES_MAX - _NOTES_BYTES_MAX:
         return context
     return added | (context if isinstance(context, dict) else {"context": context})
 

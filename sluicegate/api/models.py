@@ -51,6 +51,13 @@ class SessionFields(Model):
     """Further folders of the workspace, such as git worktrees. The first 64 count."""
 
 
+class Turn(Model):
+    """One message of a chat."""
+
+    by: Literal["user", "agent"]
+    text: str
+
+
 class Background(Model):
     """What the agent's framework knows about a call, for reviewers. It never makes a decision less strict.
 
@@ -64,6 +71,8 @@ class Background(Model):
     """The end user, if no token, signed request or `on_behalf_of` names one. A name that is no id is hashed."""
     reason: str = ""
     """What the model said when it made the call. It becomes the key `reason` of the context, unless that has one."""
+    dialogue: list[Turn] = []
+    """What the user and the agent said just before `message`, oldest first. It becomes `dialogue` in the context."""
     agents: list[str] = []
     """The framework's agents through which the work came, the outermost first. It becomes `agents` in the context."""
     parent: str = ""

@@ -129,7 +129,8 @@ def test_langchain_sends_the_whole_case(case: Case, has_own_gate: bool) -> None:
     messages = [HumanMessage("Hello"), AIMessage("Hello"), HumanMessage(MESSAGE), summary]
     parked = agent.invoke({"messages": messages}, {"configurable": thread | {"user_id": "mia"}})["__interrupt__"]
     request = case.site.request(case.order)
-    assert summarize(request) == (MESSAGE, "mia", CONTEXT, 0.8)
+    dialogue = [{"by": "user", "text": "Hello"}, {"by": "agent", "text": "Hello"}]
+    assert summarize(request) == (MESSAGE, "mia", CONTEXT | {"dialogue": dialogue}, 0.8)
     assert case.list_parent_outcomes(request) == ["interrupted"]
     (delegation,) = until(
         lambda: [one for one in case.site.ken.trace(request.request_id).calls if one.state == "interrupted"]

@@ -138,11 +138,12 @@ def build_intent(
 def add_notes(notes: dict[str, Any], context: Any) -> Any:
     """Return a context with our own notes. The agent's part moves to the key `context`, so that it cannot replace one.
 
-    Its keys `reason` and `agents` stay at the top, where a reviewer's trace reads them.
+    Its keys `reason`, `agents` and `dialogue` stay at the top, where a reviewer's trace reads them.
     """
     if not notes:
         return context
-    if isinstance(context, dict) and (shown := {key: context[key] for key in ("reason", "agents") if key in context}):
+    shown_keys = ("reason", "agents", "dialogue")
+    if isinstance(context, dict) and (shown := {key: context[key] for key in shown_keys if key in context}):
         notes = notes | shown
         context = {key: value for key, value in context.items() if key not in shown} or None
     return notes if context is None else notes | {"context": context}
