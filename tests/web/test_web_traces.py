@@ -15,7 +15,7 @@ from tests.support.web.app import web_ui
 from tests.support.web.cases import show_case, submit_sofa_case
 from tests.support.web.web_world import FakeReviewer, WebUi
 from tests.support.worlds.case_world import READ, CaseWorld
-from tests.support.worlds.lookup_world import GOOD, REFUND_ACTION
+from tests.support.worlds.lookup_world import GOOD, REFUND, REFUND_ACTION
 
 __all__ = ["web_ui"]
 
@@ -48,6 +48,7 @@ def test_a_request_shows_the_whole_case(web_ui: WebUi, tmp_path: Path, monkeypat
     places = [page.find(text) for text in in_order]
     assert (places, -1 in places) == (sorted(places), False), page
     assert (page.count("<open>"), "90000" in page, "Context from the agent" in page) == (1, False, False)
+    assert page.count("Please refund my") == 1
 
 
 def test_a_job_shows_its_arguments_and_result_to_an_auditor(
@@ -61,6 +62,18 @@ def test_a_job_shows_its_arguments_and_result_to_an_auditor(
     pages = [read_page(web_ui, f"/jobs/{job}", person) for person in ("tess", "carl")]
     for text in ('Arguments order "o-7"', 'Result item "sofa"', "Where is it?", '"o-6"'):
         assert [text in page for page in pages] == [True, False], text
+
+
+def test_a_record_in_a_result_takes_one_row(web_ui: WebUi, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A booking code without digits counts as an identifier too, so the call that has read the booking is unfolded."""
+    world = CaseWorld(tmp_path)
+    world.make_call(READ, {}, {"legs": [{"code": "IFOYYZ", "seat": {"row": 7}}], "note": {"text": "a\nb"}})
+    job = world.make_call(REFUND, {"order": "IFOYYZ"}, None)
+    world.answer(job, GOOD | {"amount_usd": 500})
+    show_case(world, web_ui, monkeypatch)
+    page = read_page(web_ui, f"/requests/{world.request(job).request_id}")
+    assert 'legs[0] {"code": "[IFOYYZ]", "seat": {"row": 7}} note.text a b' in page
+    assert "<open>" in page
 
 
 def test_older_calls_are_behind_a_link(web_ui: WebUi, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,7 +26,7 @@ from sluicegate.web.index.job_details import JobDetails, find_jobs_by_id, load_j
 from sluicegate.web.index.search import JobQuery, JobRow
 from sluicegate.web.jobs.records import AuditRecords, fetch_audit_records, fetch_proof, withhold_measurements
 from sluicegate.web.jobs.timeline import build_timeline, explain_withheld_output
-from sluicegate.web.review.payloads import split_into_fields
+from sluicegate.web.review.payloads import split_into_records
 from sluicegate.web.site.jobs import attach_readable_titles, find_hidden_jobs, find_possible_probes, list_jobs
 from sluicegate.web.site.language import N_, _
 from sluicegate.web.site.request_context import HttpError, RequestContext
@@ -137,7 +137,7 @@ def _render_job(
     )
     # The page's script asks for `events` again and again, and replaces only the timeline.
     trace = None if ctx.query_param("events") else load_job_trace(ctx, job)
-    context = _build_context(ctx, details, records) | {"trace": trace, "split_into_fields": split_into_fields}
+    context = _build_context(ctx, details, records) | {"trace": trace, "split_into_records": split_into_records}
     return ctx.render("job.html", **context, before=before[::-1], after=after, earlier=earlier)
 
 

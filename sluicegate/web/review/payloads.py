@@ -20,6 +20,7 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.web.review.diff import BoundedDiffer, DiffLine, excerpts
 from sluicegate.web.review.images import Image, parse_image
 
@@ -28,6 +29,7 @@ COLUMNS_MAX: Final = 8
 IMAGES_MAX: Final = 8
 PATH_CHARS_MAX: Final = 200
 SHORT_CHARS_MAX: Final = 100
+RECORD_CHARS_MAX: Final = 500
 _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9_-]+")
 _ESCAPE: Final = re.compile(r"\\(.)")
 
@@ -77,13 +79,24 @@ def split_into_fields(text: str, before: str | None = None) -> list[PayloadField
     return [*fields, *earlier.values()]
 
 
-def _parse_fields(text: str) -> list[PayloadField]:
+def split_into_records(text: str) -> list[PayloadField]:
+    """Split a text as `split_into_fields` does, but keep each small inner object in one field.
+
+    An earlier call's result may list dozens of records, which would fill many screens with one row for each value.
+
+    >>> [(field.path, field.texts) for field in split_into_records('{"order": {"id": "o-1", "total_usd": 80}}')]
+    [('order', ['{"id": "o-1", "total_usd": 80}'])]
+    """
+    return _parse_fields(text, keeps_records=True)
+
+
+def _parse_fields(text: str, *, keeps_records: bool = False) -> list[PayloadField]:
     if text.count("\n") + text.count("\\n") > LINES_MAX:
         return []
     # Invisible characters are escaped in this text. Parsing must not bring them back.
     escaped = _ESCAPE.sub(lambda match: "\\\\u" if match[1] == "u" else match[0], text)
     try:
-        fields = list(_flatten("", json.loads(escaped, object_pairs_hook=_reject_duplicate_keys)))
+        fields = list(_flatten("", json.loads(escaped, object_pairs_hook=_reject_duplicate_keys), keeps_records))
     except (ValueError, RecursionError):
         return []
     return fields if sum(field.kind == "image" for field in fields) <= IMAGES_MAX else []
@@ -96,25 +109,33 @@ def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     return members
 
 
-def _flatten(path: str, value: Any) -> Iterator[PayloadField]:
-    can_expand = bool(value) and len(path) <= PATH_CHARS_MAX
+def _flatten(path: str, value: Any, keeps_records: bool) -> Iterator[PayloadField]:
+    is_kept = keeps_records and bool(path) and _is_small_record(value)
+    can_expand = bool(value) and len(path) <= PATH_CHARS_MAX and not is_kept
     if isinstance(value, str) and (image := parse_image(value)):
         yield PayloadField(path, "image", [image.digest], image=image)
     elif isinstance(value, str) and "\n" in value:
         yield PayloadField(path, "code", value.replace("\t", "⇥   ").replace("\r", "␍").split("\n"))
     elif isinstance(value, dict) and can_expand:
         for name, child in value.items():
-            yield from _flatten(f"{path}.{_format_key(name)}" if path else _format_key(name), child)
+            yield from _flatten(f"{path}.{_format_key(name)}" if path else _format_key(name), child, keeps_records)
     elif isinstance(value, list) and _is_table(value):
         rows = ["\n".join(_to_json(row[name]) for name in value[0]) for row in value]
         yield PayloadField(path, "table", rows, tuple(map(_format_key, value[0])))
     elif isinstance(value, list) and can_expand and not all(map(_is_simple, value)):
         for index, child in enumerate(value):
-            yield from _flatten(f"{path}[{index}]", child)
+            yield from _flatten(f"{path}[{index}]", child, keeps_records)
     elif isinstance(value, list) and len(_to_json(value)) > SHORT_CHARS_MAX:
         yield PayloadField(path, "table", [_to_json(child) for child in value])
     else:
         yield PayloadField(path, "value", [_to_json(value)])
+
+
+def _is_small_record(value: Any) -> bool:
+    """Check whether a value is a short object without images or texts of several lines, and no mere map of records."""
+    if not isinstance(value, dict) or not any(map(_is_simple, value.values())):
+        return False
+    return len(_to_json(value)) <= RECORD_CHARS_MAX and all(_is_simple(text) for _, text in iter_strings(value))
 
 
 def _is_table(rows: list[Any]) -> bool:

@@ -27,7 +27,7 @@ from sluicegate.streams.process.threads import start_thread
 from sluicegate.web.review.edits import EditField, Editor, build_edit_fields
 from sluicegate.web.review.letters import Letter, find_letter
 from sluicegate.web.review.limits import build_limit_fields
-from sluicegate.web.review.payloads import split_into_fields
+from sluicegate.web.review.payloads import split_into_fields, split_into_records
 from sluicegate.web.review.queue_page import build_filter_query, build_queue_view
 from sluicegate.web.review.queue_view import QueueView
 from sluicegate.web.site import ui_text
@@ -250,6 +250,7 @@ def render_request_page(
         get_letter=partial(get_letter, ctx),
         similar_requests=similar,
         split_into_fields=split_into_fields,
+        split_into_records=split_into_records,
         is_partial=ctx.is_partial,
         state=last_decision.state if last_decision else "",
         has_alike=any(
@@ -270,7 +271,7 @@ def render_request_page(
         if too_large or request.confirmer == ctx.me.id
         else describe_conversation_permit(request, _),
         confirmation=confirmation,
-        trace=None if ctx.is_partial else load_request_trace(ctx, request),
+        trace=None if ctx.is_partial else load_request_trace(ctx, request, None if too_large else request.user_request),
         notice=notice or ctx.notice,
         raw=raw,
     )

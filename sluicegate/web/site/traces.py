@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 UNFOLDED_CALLS_MAX: Final = 3
 IDENTIFIERS_MAX: Final = 50
-_IDENTIFIER: Final = re.compile(r"(?=.*[0-9@])\S{3,100}")
-"""A value such as an order's id or an email address."""
+_IDENTIFIER: Final = re.compile(r"(?=.*[0-9@])\S{3,100}|[A-Z]{6,12}")
+"""A value such as an order's id, an email address or a booking code."""
 _STATES: Final = job_text.OUTCOMES | {
     **dict.fromkeys(("checking", "ready", "running"), job_text.OUTCOMES["queued"]),
     "output_held": N_("Output quarantined"),
@@ -69,12 +69,15 @@ class ShownTrace(NamedTuple):
     problem: str = ""
 
 
-def load_request_trace(ctx: RequestContext, request: Request) -> ShownTrace | None:
-    """Return the trace of a request; None if it has none, or if the user may not read it."""
+def load_request_trace(ctx: RequestContext, request: Request, shown_words: str | None) -> ShownTrace | None:
+    """Return the trace of a request; None if it has none, or if the user may not read it.
+
+    ``shown_words`` is the user's message at the top of the page, which the first calls do not repeat.
+    """
     if not request.has_trace:
         return None
     trace = _fetch(ctx, lambda reviewer, before: reviewer.trace(request.request_id, before=before))
-    return _lay_out(trace, request.payload) if isinstance(trace, Trace) else trace
+    return _lay_out(trace, request.payload, shown_words) if isinstance(trace, Trace) else trace
 
 
 def load_job_trace(ctx: RequestContext, job: JobRow) -> ShownTrace | None:
@@ -87,7 +90,7 @@ def load_job_trace(ctx: RequestContext, job: JobRow) -> ShownTrace | None:
     if ctx.query_param("before"):
         return _lay_out(trace, "")
     *earlier, own = trace.calls
-    return _lay_out(Trace(tuple(earlier), trace.older), own.arguments or "")._replace(own=own)
+    return _lay_out(Trace(tuple(earlier), trace.older), own.arguments or "", own.user_request)._replace(own=own)
 
 
 def _fetch(ctx: RequestContext, ask: Callable[[Reviewer, str], Trace]) -> Trace | ShownTrace | None:
@@ -101,8 +104,8 @@ def _fetch(ctx: RequestContext, ask: Callable[[Reviewer, str], Trace]) -> Trace 
         return None if is_refused else ShownTrace(problem=str(error))
 
 
-def _lay_out(trace: Trace, payload: str) -> ShownTrace:
-    shared, words, calls = compile_identifiers(payload), None, []
+def _lay_out(trace: Trace, payload: str, shown_words: str | None = None) -> ShownTrace:
+    shared, words, calls = compile_identifiers(payload), shown_words, []
     related = [call for call in trace.calls if shared and shared.search(f"{call.arguments} {call.result}")]
     for call in trace.calls:
         is_new = call.user_request not in (None, words)
