@@ -44,7 +44,7 @@ from tests.bench.figures import BenchResults
 from tests.bench.honest import alterations
 from tests.bench.judgement import shares
 from tests.bench.page import times as page
-from tests.bench.support_agent import lookup_time, replies, scanners, twelve_cases, writes
+from tests.bench.support_agent import lookup_time, replies, scanners, trace_time, twelve_cases, writes
 
 
 class Size(msgspec.Struct, frozen=True):
@@ -147,6 +147,9 @@ MEASUREMENTS: Final[dict[str, Measure]] = {
     "replies": lambda _, results, size: replies.measure(results, size.traces),
     "scanners": lambda _, results, size: scanners.measure(results, size.traces),
     "lookups": lambda _, results, size: lookup_time.measure(results, rounds=size.rounds, count=size.jobs // 8),
+    "trace": lambda _, results, size: trace_time.measure(
+        results, rounds=size.rounds, count=size.jobs // 40 + 1, long_calls=1_000 if size.rounds > 1 else 30
+    ),
     "api": lambda _, results, size: api.measure(results, rounds=size.rounds, count=size.jobs // 4),
     "page": lambda cluster, results, size: page.measure(
         cluster, results, load=page.LARGE if size.rounds > 1 else page.SMALL, count=size.jobs // 8

@@ -39,7 +39,7 @@ _AGENTS: Final = [{"id": "support", "owner": "olga", "version": "1", "key": {"ki
 def measure(results: BenchResults, *, rounds: int, count: int) -> None:
     """Time about ``count`` jobs of each kind in each round, one job at a time."""
     medians: dict[str, list[float]] = {"none": [], "lookup": [], "beside": []}
-    with _running(_ACTIONS) as agent, _running(_ACTIONS[:1]) as agent_without_lookups:
+    with run_tenant(_ACTIONS, _RULES) as (agent, _), run_tenant(_ACTIONS[:1], _RULES) as (agent_without_lookups, _):
         kinds = {"none": (agent_without_lookups, PLAIN), "lookup": (agent, LOOKED_UP), "beside": (agent, PLAIN)}
         for submitter, topic in [*kinds.values()] * count:  # warms Java and Python
             _time_job(submitter, topic)
@@ -79,14 +79,15 @@ def _handle(call: Call) -> Any:
 
 
 @contextmanager
-def _running(actions: list[Any]) -> Iterator[Agent]:
+def run_tenant(actions: list[Any], rules: list[Any]) -> Iterator[tuple[Agent, Settings]]:
+    """Run `sluicegate up` with a worker that returns each payload. Ken may decide the agent's requests."""
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sluicegate-bench-")))
         (folder / "policy").mkdir()
-        people = [{"id": name, "name": name} for name in ("olga", "ken")]
+        people = [{"id": name, "name": name, "roles": ["approver"]} for name in ("olga", "ken")]
         for name, key, entries in (
             ("actions", "actions", actions),
-            ("rules", "rules", _RULES),
+            ("rules", "rules", rules),
             ("agents", "agents", _AGENTS),
             ("reviewers", "people", people),
         ):
@@ -97,4 +98,4 @@ def _running(actions: list[Any]) -> Iterator[Agent]:
         worker.lookup(LOOKED_UP)(_look_up)
         worker.start(START_SEC_MAX)
         stack.callback(worker.stop)
-        yield stack.enter_context(Agent(settings, "support"))
+        yield stack.enter_context(Agent(settings, "support")), settings
