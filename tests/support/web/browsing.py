@@ -10,7 +10,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing
+from contextlib import AbstractContextManager
 from pathlib import Path
 from typing import Any, Final, Literal
 
@@ -20,7 +20,6 @@ from playwright.sync_api import Browser, BrowserContext, Page, expect, sync_play
 
 from sluicegate.clients.agent import Agent
 from sluicegate.clients.jobs.outcomes import Judged
-from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, listen, serve_in_thread
 from sluicegate.streams.settings import Settings
 from sluicegate.web.login_link import create_login_link
 from tests.support.project_sources import ROOT
@@ -128,13 +127,7 @@ def log_in(play: Settings, new_tab: LogIn) -> LogIn:
 @pytest.fixture
 def world(tmp_path: Path) -> Iterator[web_world.WebUi]:
     """A web UI that is served without Kafka; the test supplies the events."""
-    web_ui = web_world.WebUi(tmp_path)
-    with (
-        listen(tmp_path / WEB_ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
-        serve_in_thread(web_ui.app, port),
-        closing(web_ui),
-    ):
-        web_ui.app_state.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
+    with web_world.serve_offline(tmp_path) as web_ui:
         yield web_ui
 
 

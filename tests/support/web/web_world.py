@@ -7,7 +7,8 @@ import json
 import queue
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
+from contextlib import closing, contextmanager
 from itertools import count, islice
 from pathlib import Path
 from typing import Any, cast
@@ -18,6 +19,7 @@ from starlette.testclient import TestClient
 
 from sluicegate.admin.policy_folder import get_built_in_folder
 from sluicegate.clients.auditor import Table
+from sluicegate.clients.desk.entry import CachedTitle
 from sluicegate.clients.desk.fold import ContentRule, DeskFold
 from sluicegate.clients.desk.request import Request, VerdictAnswer, add_decrypted_texts
 from sluicegate.policies.snapshot.load import parse_bundle, parse_documents, read_folder
@@ -44,6 +46,7 @@ from sluicegate.streams.control.scopes import find_scope_fault, is_covered
 from sluicegate.streams.control.state import ControlState
 from sluicegate.streams.keys.request import NOT_A_READER, KeyRefused
 from sluicegate.streams.keys.traces import Trace
+from sluicegate.streams.process.listening import WEB_ENDPOINT_FILE, listen, serve_in_thread
 from sluicegate.streams.views.reviewers import ReviewerRecord
 from sluicegate.web.access.devices import Devices
 from sluicegate.web.access.logins import Logins
@@ -89,9 +92,13 @@ class FoldedDesk:
 
     def __init__(self, index: Index | None = None) -> None:
         self._index = index
-        self._fold, self._version = DeskFold(), 0
+        self.titles = KeyringTitleReader(NoKeyring())
+        self._fold, self._version = DeskFold(self._decrypt_title), 0
         self._changed = threading.Condition()
         self._is_closed = False
+
+    def _decrypt_title(self, cached: CachedTitle) -> None:
+        (cached.title,) = self.titles.open([cached.sealed])
 
     def close(self) -> None:
         """Wake whoever waits for a change, as the real view does."""
@@ -428,6 +435,19 @@ class WebUi:
         self.changes.close()
         self.index.close()
         self.sender.close()
+
+
+@contextmanager
+def serve_offline(folder: Path) -> Iterator[WebUi]:
+    """Serve a web UI without Kafka during the block."""
+    web_ui = WebUi(folder)
+    with (
+        listen(folder / WEB_ENDPOINT_FILE, "web_port", 0, "127.0.0.1", "http") as port,
+        serve_in_thread(web_ui.app, port),
+        closing(web_ui),
+    ):
+        web_ui.app_state.web_url = f"http://127.0.0.1:{port.getsockname()[1]}"
+        yield web_ui
 
 
 POLICY = policy()

@@ -7,28 +7,10 @@ from typing import Any
 
 from playwright.sync_api import Page, expect
 
-from sluicegate.schemas.events import TextFinding
 from tests.support.waiting import until
 from tests.support.web.browsing import LogIn, address, find_accessibility_faults
-from tests.support.web.lookup_requests import with_letters
+from tests.support.web.letters import EDITED, ask_about_letter
 from tests.support.web.web_world import WebUi
-
-BODY = "Dear Ann,\n\nI am sorry that your lamp is late. We guarantee delivery by Friday.\n\nKind regards,\nThe shop"
-EDITED = BODY.replace("guarantee", "expect")
-
-
-def ask(world: WebUi) -> None:
-    world.policy = with_letters("job.shop.mail")
-    start = BODY.index("We guarantee")
-    world.desk.ask(
-        "r1",
-        {"to": "ann@example.com", "subject": "Your order A-17", "body": BODY},
-        topic="job.shop.mail",
-        agent_id="supporter",
-        reason="Found in the outbound text: promise",
-        editable=["body", "subject"],
-        findings=[TextFinding(kind="promise", field="body", start=start, end=start + 12)],
-    )
 
 
 def get_sent_edits(world: WebUi, page: Page) -> Any:
@@ -38,7 +20,7 @@ def get_sent_edits(world: WebUi, page: Page) -> Any:
 
 def test_a_letter_is_edited_by_keyboard(world: WebUi, log_in_offline: LogIn, tmp_path: Path) -> None:
     """The changes appear while the reviewer types, and survive a reload. Enter in the subject decides nothing."""
-    ask(world)
+    ask_about_letter(world)
     page = log_in_offline("ken")
     page.goto(f"{address(page)}/requests/r1")
     page.keyboard.press("w")
@@ -57,7 +39,7 @@ def test_a_letter_is_edited_by_keyboard(world: WebUi, log_in_offline: LogIn, tmp
 
 def test_a_letter_is_edited_without_javascript(world: WebUi, log_in_offline: LogIn) -> None:
     """A button shows the changes, and the browser's CR LF does not reach the letter."""
-    ask(world)
+    ask_about_letter(world)
     page = log_in_offline("ken", java_script_enabled=False)
     page.locator("#open-r1").click()
     page.get_by_text("Edit the letter", exact=True).click()
