@@ -253,9 +253,7 @@ def render_request_page(
         split_into_records=split_into_records,
         is_partial=ctx.is_partial,
         state=last_decision.state if last_decision else "",
-        has_alike=any(
-            other.request_id != request.request_id and can_approve_together(request, other) for other in others
-        ),
+        has_alike=any(can_approve_together(request, one) for one in others if one.request_id != request.request_id),
         filters=lambda **extra: build_filter_query(ctx, **extra),
         hidden_reason=explain_hidden(request),
         too_large=too_large,
