@@ -326,3 +326,32 @@ def test_a_job_of_another_agent_is_found_as_a_parent(case: Case) -> None:
             "job.plain.read", {}, lambda _: client.submit("job.refund.pay", case.arguments, wait_sec=0).state
         )
     assert case.list_parents(case.site.request(case.order)) == [f"job:other/{outer.job_id}"]
+
+
+@pytest.mark.parametrize("framework", ["openai", "pydantic"])
+def test_a_yes_comes_with_the_chat_since_the_last_call(case: Case, framework: str) -> None:
+    """What was said before that call has been sent with it."""
+    if framework == "openai":
+        model = ScriptedModel([[function_call("pay", case.arguments, call_id=case.order)]])
+        agent = agents.Agent[Any]("refunds", model=model, tools=[agents.function_tool(pay)])
+        items: Any = [
+            {"role": "user", "content": MESSAGE},
+            {"type": "function_call", "call_id": "r", "name": "read", "arguments": "{}"},
+            {"type": "function_call_output", "call_id": "r", "output": "a sofa"},
+            {"role": "assistant", "content": "Shall I?"},
+            {"role": "user", "content": "Yes"},
+        ]
+        asyncio.run(agents.Runner.run(openai_agents.Sluicegate("none", **case.options).gated(agent), items))
+    else:
+        history: Any = [
+            pydantic_ai.ModelRequest([pydantic_ai.UserPromptPart(MESSAGE)]),
+            pydantic_ai.ModelResponse([pydantic_ai.ToolCallPart("read", {}, "r")]),
+            pydantic_ai.ModelRequest([pydantic_ai.ToolReturnPart("read", "a sofa", "r")]),
+            pydantic_ai.ModelResponse([pydantic_ai.TextPart("Shall I?")]),
+        ]
+        options: Any = {"tools": [pay], "output_type": [str, pydantic_ai.DeferredToolRequests]}
+        gate = pydantic_adapter.Sluicegate("none", **case.options)
+        payer: Any = pydantic_ai.Agent(make_pydantic_model("", "pay", case.arguments), capabilities=[gate], **options)
+        asyncio.run(payer.run("Yes", message_history=history))
+    expected = ("Yes", None, {"dialogue": [{"by": "agent", "text": "Shall I?"}]}, 0.8)
+    assert summarize(case.site.request(case.order)) == expected

@@ -131,3 +131,21 @@ def test_the_queue_tells_a_claim_from_a_looked_up_fact(
     world.answer(world.send("job.shop.refund", {"days": 3}), GOOD | {"amount_usd": 500})
     show_case(world, web_ui, monkeypatch)
     assert "500 USD looked up days 3 claimed" in read_page(web_ui, "/")
+
+
+def test_a_yes_is_shown_with_its_question_and_the_changed_record_is_unfolded(
+    web_ui: WebUi, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Later calls that only share a card or a date stay folded, and each part of the chat appears once."""
+    world = CaseWorld(tmp_path)
+    opening = {"dialogue": [{"by": "user", "text": "My lamp is broken."}, {"by": "agent", "text": "Who are you?"}]}
+    for order in ("o-7", "o-8", "o-9", "o-10"):
+        world.make_call(READ, {"order": order}, {"card": "c-1", "day": "2027-01-04"}, "Ann", opening)
+    question = {"dialogue": [{"by": "agent", "text": "Shall I refund it?"}]}
+    job = world.make_call(REFUND, {"order": "o-7", "card": "c-1", "day": "2027-01-04"}, None, "Yes", question)
+    world.answer(job, GOOD | {"amount_usd": 500})
+    show_case(world, web_ui, monkeypatch)
+    page = read_page(web_ui, f"/requests/{world.request(job).request_id}")
+    assert re.search(r"agent wrote to the user, not verified Shall I refund it\? What the user asked [^.?]* Yes", page)
+    assert (page.count("My lamp is broken."), "Context from the agent" in page) == (1, False)
+    assert re.findall(r'<open> job.shop.read {"order": "([^"]+)', page) == ["o-7"]

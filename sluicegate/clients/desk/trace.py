@@ -83,3 +83,15 @@ def _iter_content(call: TraceCall) -> Iterator[str]:
         ("result, redacted" if call.is_redacted else "result", call.result),
     ]
     yield from (f"{name}: {text}" for name, text in parts if text)
+
+
+def parse_dialogue(value: object) -> tuple[tuple[str, str], ...]:
+    """Return the `dialogue` of a context as pairs of who wrote and what; empty unless it has exactly that form."""
+    turns = []
+    for turn in value if isinstance(value, list) else ():
+        match turn:
+            case {"by": "user" | "agent" as by, "text": str(text), **rest} if not rest:
+                turns.append((by, text))
+            case _:
+                return ()
+    return tuple(turns)

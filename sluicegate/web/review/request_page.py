@@ -269,7 +269,7 @@ def render_request_page(
         if too_large or request.confirmer == ctx.me.id
         else describe_conversation_permit(request, _),
         confirmation=confirmation,
-        trace=None if ctx.is_partial else load_request_trace(ctx, request, None if too_large else request.user_request),
+        trace=None if ctx.is_partial else load_request_trace(ctx, request, shows_words=not too_large),
         notice=notice or ctx.notice,
         raw=raw,
     )

@@ -13,11 +13,13 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 from urllib.parse import quote, urlencode
 
 from sluicegate.clients.desk.trace import TEXTS as OMISSIONS
+from sluicegate.clients.desk.trace import parse_dialogue
 from sluicegate.policies.parsing.json_paths import iter_strings
 from sluicegate.schemas.errors import SluicegateError
 from sluicegate.schemas.tool_definitions import NEW_TOOL_KEY
@@ -36,6 +38,7 @@ UNFOLDED_CALLS_MAX: Final = 3
 IDENTIFIERS_MAX: Final = 50
 _IDENTIFIER: Final = re.compile(r"(?=.*[0-9@])\S{3,100}|[A-Z]{6,12}")
 """A value such as an order's id, an email address or a booking code."""
+_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
 _STATES: Final = job_text.OUTCOMES | {
     **dict.fromkeys(("checking", "ready", "running"), job_text.OUTCOMES["queued"]),
     "output_held": N_("Output quarantined"),
@@ -44,10 +47,10 @@ _STATES: Final = job_text.OUTCOMES | {
 
 
 class ShownCall(NamedTuple):
-    """A call on a page. ``new_request`` has the user's words if they differ from those of the call before."""
+    """A call on a page. ``new_words`` has the chat since the call before, as pairs of who wrote and what."""
 
     call: TraceCall
-    new_request: str | None
+    new_words: Sequence[tuple[str, str]]
     is_unfolded: bool
 
 
@@ -69,14 +72,15 @@ class ShownTrace(NamedTuple):
     problem: str = ""
 
 
-def load_request_trace(ctx: RequestContext, request: Request, shown_words: str | None) -> ShownTrace | None:
+def load_request_trace(ctx: RequestContext, request: Request, *, shows_words: bool) -> ShownTrace | None:
     """Return the trace of a request; None if it has none, or if the user may not read it.
 
-    ``shown_words`` is the user's message at the top of the page, which the first calls do not repeat.
+    ``shows_words`` says that the top of the page has the request's own chat, which the first calls do not repeat.
     """
     if not request.has_trace:
         return None
     trace = _fetch(ctx, lambda reviewer, before: reviewer.trace(request.request_id, before=before))
+    shown_words = list_words(request) if shows_words else ()
     return _lay_out(trace, request.payload, shown_words) if isinstance(trace, Trace) else trace
 
 
@@ -90,7 +94,7 @@ def load_job_trace(ctx: RequestContext, job: JobRow) -> ShownTrace | None:
     if ctx.query_param("before"):
         return _lay_out(trace, "")
     *earlier, own = trace.calls
-    return _lay_out(Trace(tuple(earlier), trace.older), own.arguments or "", own.user_request)._replace(own=own)
+    return _lay_out(Trace(tuple(earlier), trace.older), own.arguments or "", list_words(own))._replace(own=own)
 
 
 def _fetch(ctx: RequestContext, ask: Callable[[Reviewer, str], Trace]) -> Trace | ShownTrace | None:
@@ -104,14 +108,48 @@ def _fetch(ctx: RequestContext, ask: Callable[[Reviewer, str], Trace]) -> Trace 
         return None if is_refused else ShownTrace(problem=str(error))
 
 
-def _lay_out(trace: Trace, payload: str, shown_words: str | None = None) -> ShownTrace:
+def _lay_out(trace: Trace, payload: str, shown_words: Sequence[tuple[str, str]] = ()) -> ShownTrace:
     shared, words, calls = compile_identifiers(payload), shown_words, []
-    related = [call for call in trace.calls if shared and shared.search(f"{call.arguments} {call.result}")]
-    for call in trace.calls:
-        is_new = call.user_request not in (None, words)
-        words = call.user_request or words
-        calls.append(ShownCall(call, words if is_new else None, call in related[-UNFOLDED_CALLS_MAX:]))
+    unfolded = _choose_unfolded(trace.calls, shared)
+    for index, call in enumerate(trace.calls):
+        own_words = list_words(call)
+        calls.append(ShownCall(call, own_words if own_words != words else (), index in unfolded))
+        words = own_words or words
     return ShownTrace(tuple(calls), None, trace.older, shared)
+
+
+def list_words(event: Request | TraceCall) -> Sequence[tuple[str, str]]:
+    """Return the chat that came with a call: the dialogue before the user's latest message, and that message."""
+    return [*parse_context(event.context).dialogue, *([("user", event.user_request)] if event.user_request else ())]
+
+
+def _choose_unfolded(calls: Sequence[TraceCall], shared: re.Pattern[str] | None) -> set[int]:
+    """Return the positions of the calls that explain the most identifiers of the proposed action.
+
+    An identifier counts more if few calls have it, and twice if a call asked for it: that call has read the record
+    which the action changes. A call that adds no further identifier stays folded.
+    """
+    if shared is None:
+        return set()
+
+    def find(text: str | None) -> set[str]:
+        return {value for value in shared.findall(text or "") if not _DATE.match(value)}
+
+    asked = [find(call.arguments) if call.state != "failed" else set() for call in calls]
+    found = [
+        names | find(call.result) if call.state != "failed" else names for names, call in zip(asked, calls, strict=True)
+    ]
+    counts = Counter(value for values in found for value in values)
+    unexplained, chosen = set(counts), set[int]()
+    while unexplained and len(chosen) < UNFOLDED_CALLS_MAX:
+        scores = [
+            sum((1 + (value in own)) / counts[value] for value in values & unexplained)
+            for own, values in zip(asked, found, strict=True)
+        ]
+        best = max(reversed(range(len(calls))), key=scores.__getitem__)  # of equal calls, the latest
+        chosen.add(best)
+        unexplained -= found[best]
+    return chosen
 
 
 def compile_identifiers(payload: str) -> re.Pattern[str] | None:
@@ -154,6 +192,8 @@ class StatedCase(NamedTuple):
     agents: tuple[str, ...] = ()
     has_more: bool = False
     """Whether the context has anything else."""
+    dialogue: tuple[tuple[str, str], ...] = ()
+    """The messages before the user's latest one, as pairs of `user` or `agent`, and the text."""
 
 
 def parse_context(context: str | None) -> StatedCase:
@@ -168,4 +208,6 @@ def parse_context(context: str | None) -> StatedCase:
     value.pop(NEW_TOOL_KEY, None)  # the proposal for a new tool shows what matters of it
     names = value.get("agents")
     is_chain = isinstance(names, list) and all(isinstance(name, str) for name in names)
-    return StatedCase(reason, tuple(value.pop("agents")) if is_chain else (), bool(value))
+    if dialogue := parse_dialogue(value.get("dialogue")):
+        del value["dialogue"]
+    return StatedCase(reason, tuple(value.pop("agents")) if is_chain else (), bool(value), dialogue)
