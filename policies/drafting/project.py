@@ -40,6 +40,8 @@ class ToolProposal(NamedTuple):
     action: str
     rule: str
     allows: bool
+    is_conditional: bool
+    """Whether only some calls run. ``rule`` then has a second rule, which says why the others wait."""
 
 
 def render_project_file(person: str) -> str:
@@ -97,7 +99,12 @@ def propose_tool(
         ruled = Guess(topic, "write", f"A person decides each call of {name}", {})
     elif is_opposite:
         ruled = Guess(topic, "read", f"Every call of {name} may run", {})
-    return ToolProposal(topic, render_own_action(guess), render_own_rule(ruled), allows)
+    rule = render_own_rule(ruled)
+    if is_conditional := ruled.allowed_tags is not None or bool(ruled.allowed_values):
+        rule += render_own_rule(
+            Guess(topic, "write", "The gate has found a risk in this call's arguments", {}), ".other"
+        )
+    return ToolProposal(topic, render_own_action(guess), rule, allows, is_conditional)
 
 
 def add_proposal(texts: Mapping[str, str], proposal: ToolProposal) -> dict[str, str]:

@@ -87,9 +87,9 @@ def render_own_action(guess: Guess) -> str:
     return "\n".join([*_list_action_lines(guess, "agent"), "  run_by: agent"]) + "\n"
 
 
-def render_own_rule(guess: Guess) -> str:
+def render_own_rule(guess: Guess, id_suffix: str = "") -> str:
     """Render the rule for a tool in the agent's own code, as an entry of `rules`."""
-    rule_id = guess.topic.removeprefix("job.")[-90:].lstrip("._-")
+    rule_id = guess.topic.removeprefix("job.")[-90:].lstrip("._-") + id_suffix
     return textwrap.dedent(_render_rule(guess, rule_id, ""))[:-1]
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from sluicegate.processors.base.chains import NO_CHAIN, Chain, find_barred_people
 from sluicegate.processors.base.context import DEFAULT_DESK, ProcessorState, StepContext
 from sluicegate.schemas.events import ApprovalRequest, RequestWithdrawn
-from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, derive_id
+from sluicegate.schemas.ids import AGENT_POOL, RUN_BY_AGENT, WORKFLOW, derive_id
 from sluicegate.streams.contract.topics import REQUESTS
 
 CONFIRMABLE_KINDS: Final = ("intent", "output")
@@ -30,7 +30,7 @@ def build_request(
     if user:
         is_certain[user] = barred.get(user) or fields.get("user_source", "agent") != "agent"
     owner, developer = ctx.control.get_agent_owner(fields["agent_id"]), ctx.control.settings.developer
-    may_confirm = is_run_by_agent and fields["kind"] in CONFIRMABLE_KINDS and developer in (owner, *is_certain)
+    may_confirm = is_run_by_agent and developer in (owner, *is_certain) and _is_confirmable(fields)
     return ApprovalRequest(
         origin=ctx.processor.name,
         reply_key=ctx.key,
@@ -48,6 +48,14 @@ def build_request(
         claimed_people=sorted(person for person in is_certain if not is_certain[person]),
         **fields,
     )
+
+
+def _is_confirmable(fields: dict[str, Any]) -> bool:
+    """Return whether one person's confirmation can decide a request. That of a workflow could unlock a worker's job."""
+    thresholds = fields.get("thresholds", ())
+    single = {(one.layer, one.rule) for one in thresholds if one.approve == 1}
+    asks_one_person = all((one.layer, one.rule) in single for one in thresholds)
+    return fields["kind"] in CONFIRMABLE_KINDS and asks_one_person and not fields["agent_id"].startswith(WORKFLOW)
 
 
 def send_request(ctx: StepContext[ProcessorState], request: ApprovalRequest) -> None:

@@ -122,6 +122,7 @@ class Exchange:
         except httpx2.InvalidURL:  # a job id may come from a model, and httpx2 limits the length of a URL
             raise Refused("the job id is too long; check it", "invalid_request", 400) from None
         self._url, self._retry_sec, self._backoff_sec = api.url, retry_sec, 0.05
+        self._advice = "that `sluicegate dev`" if api.is_dev else "SLUICEGATE_URL, and that `sluicegate up`"
         self._deadline: float | None = None
 
     def send(self, transport: httpx2.HTTPTransport) -> dict[str, Any]:
@@ -161,7 +162,7 @@ class Exchange:
         jitter = random.SystemRandom().uniform(0.5, 1)  # so that clients do not all retry at the same moment
         pause_sec = self._backoff_sec * jitter
         self._backoff_sec = min(2 * self._backoff_sec, PAUSE_SEC_MAX)
-        reason = f"{str(error) or type(error).__name__}; check SLUICEGATE_URL, and that `sluicegate up` runs"
+        reason = f"{str(error) or type(error).__name__}; check {self._advice} runs"
         if isinstance(error, _RetryableResponse):
             reason = str(error)
             with suppress(ValueError):

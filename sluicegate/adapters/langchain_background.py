@@ -30,7 +30,7 @@ def find_background(config: Any, call_id: str | None, messages: Any, outer: Back
         for message in newest_first
         if isinstance(message, AIMessage) and any(call["id"] == call_id for call in message.tool_calls)
     )
-    return describe_call(
+    background = describe_call(
         [_name_agent(config, outer)],
         message="" if is_nested else _find_message(newest_first),
         chat=[] if is_nested else [turn for turn in map(_to_turn, reversed(newest_first)) if turn is not None],
@@ -39,6 +39,22 @@ def find_background(config: Any, call_id: str | None, messages: Any, outer: Back
         step=step,
         outer=outer,
     )
+    # A sub-agent's calls belong to the conversation of the outer agent, unless the two act for different users.
+    inherited = outer.conversation_id if outer is not None and outer.user in (None, background.user) else None
+    return background._replace(conversation_id=inherited or _name_run(newest_first))
+
+
+def _name_run(newest_first: list[Any]) -> str | None:
+    """Name a run that has no thread by its prompt and its first answer, to both of which LangGraph gives random ids.
+
+    One id would not do, because a program may pass the same message object to many runs.
+    """
+    answer = None
+    for message in newest_first:
+        if isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs:
+            return f"{message.id}/{answer.id}" if answer is not None and message.id and answer.id else None
+        answer = message if isinstance(message, AIMessage) else answer
+    return None
 
 
 def _name_agent(config: Any, outer: Background | None) -> str:

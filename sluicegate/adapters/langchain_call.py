@@ -95,8 +95,9 @@ class Call(Scope):
         super().__init__(config)
         self._gate, self._name, self._args, self._id = gate, call["name"], call["args"], call["id"]
         self._configurable = config.get("configurable", {})
-        self._options = name_conversation(self._configurable.get("thread_id"))
         self.background: Background = find_background(config, self._id, messages, outer.background if outer else None)
+        thread_id = self._configurable.get("thread_id")
+        self._options = name_conversation(self.background.conversation_id if thread_id is None else thread_id)
         self._job_id = self._first_job_id = job_id_of(*place, self._id, self._name, self._args)
         # Retries and loops repeat a call. Each repetition is a separate job, and keeps its number after a resume.
         self.counters: Any = (
@@ -105,6 +106,8 @@ class Call(Scope):
         # LangGraph resumes a node from its start. A tool that another tool invokes has no node of its own, so parking
         # would run the outer tool twice, and it waits in place instead. A sub-agent's step is a node, so it can park.
         self._waits_in_place = outer is not None and outer.is_running_in(self._configurable.get("checkpoint_ns"))
+        # Nothing can resume a run without a checkpointer, so a call that has waited in vain is withdrawn there too.
+        self._waits_in_place |= bool(gate.wait_sec) and not self._configurable.get("__pregel_checkpointer")
         self._is_running: bool = False
         self._permitted: list[Any] = []  # the permitted arguments, until the tool has started with them
         self._outcome: Any = None  # what the tool has returned or raised; after review, what the framework gets

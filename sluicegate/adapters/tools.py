@@ -266,7 +266,12 @@ class ToolGate(ABC, Generic[Parked, Resumed]):
         return self._topics.get(tool) or tool_topic(self._group, tool)
 
     def note_tool(self, tool: str, describe: Callable[[], tuple[str | None, Any]]) -> None:
-        """Tell the clients how to get a tool's description and its JSON schema. Only `sluicegate dev` uses them."""
+        """Tell the clients how to get a tool's description and its JSON schema. Only `sluicegate dev` uses them.
+
+        Args:
+            tool: The name of the tool.
+            describe: Returns the description and the schema. It is called only if they are needed.
+        """
         for client in (self.api, self.async_api):
             client._describe_tool(self.topic(tool), describe)  # noqa: SLF001  # no part of a client's public API
 

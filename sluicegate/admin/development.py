@@ -13,11 +13,12 @@ from __future__ import annotations
 
 import secrets
 import shutil
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from sluicegate.adapters.dev_access import ACCESS_FILE
-from sluicegate.admin.active_policy import compare_with_active, load_control_state
+from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
 from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.agents_file import lock_folder
 from sluicegate.admin.draft_folder import get_user_name
@@ -87,8 +88,14 @@ def _choose_developer(bundle: Bundle, folder: Path) -> str:
 
 
 def end_development(settings: Settings, out: Reporter) -> None:
-    """Turn a tenant of `dev` into an ordinary one, from the next activation of a policy on. Others are left alone."""
+    """Turn a tenant of `dev` into an ordinary one, from the next activation of a policy on. Others are left alone.
+
+    That cannot be undone, so a user at a terminal is asked first. Raises BadInput if they decline.
+    """
     if developer := settings.read_developer():
+        effect = f"`sluicegate dev` has created the tenant in `{settings.run_dir}`, and cannot run it again after this"
+        if out.ask(effect, "type `yes` to go on") not in (None, "yes"):
+            raise BadInput("nothing was changed; to go on as before, run `sluicegate dev`")
         shutil.rmtree((settings.run_dir / DEVELOPER_FILE).parent)
         out.note(
             f"`sluicegate dev` has ended for this tenant: `{developer}` can no longer confirm their own agent's jobs, "
@@ -108,6 +115,19 @@ def provide_agent_access(settings: Settings, bundle: Bundle, out: Reporter) -> N
         token = TOKEN_PREFIX + secrets.token_hex(32)
         change_tokens(settings, agent, OPERATOR, TokenChange(token_sha256(token), keeps_others=True), out)
     write_private(path, f"{resolve_api_url(settings)}\n{token}\n".encode())
+
+
+def needs_click(before: Bundle, after: Bundle, changes: Sequence[str]) -> bool:
+    """Return whether a change may allow more, by its summary ``changes`` or by what that summary counts as harmless.
+
+    Another title could get a harmful call confirmed, and another version of an agent ends its demotion.
+    """
+
+    def describe(bundle: Bundle) -> tuple[object, object]:
+        titles = [(one.topics, one.title, one.stakes) for one in bundle.actions.actions if one.title or one.stakes]
+        return titles, {agent.id: agent.version for agent in bundle.agents.agents}
+
+    return any(change.startswith(WIDER_PREFIX) for change in changes) or describe(before) != describe(after)
 
 
 class FolderWatcher:
@@ -164,7 +184,8 @@ class FolderWatcher:
             out.note(escape_line(f"{self._folder}/{warning}", 600))
         state = load_control_state(settings)
         changes = compare_with_active(state, bundle, state.settings)["difference"]
-        if any(change.startswith(WIDER_PREFIX) for change in changes):
+        assert state.active is not None, "`dev` has activated a policy"
+        if needs_click(to_bundle(state.active), bundle, changes):
             out.note(f"the changed policy may allow more, so it waits for your click at {self._project_url}")
             self._is_behind = True
             return

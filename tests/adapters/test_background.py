@@ -355,3 +355,19 @@ def test_a_yes_comes_with_the_chat_since_the_last_call(case: Case, framework: st
         asyncio.run(payer.run("Yes", message_history=history))
     expected = ("Yes", None, {"dialogue": [{"by": "agent", "text": "Shall I?"}]}, 0.8)
     assert summarize(case.site.request(case.order)) == expected
+
+
+def test_a_langchain_run_without_a_thread_is_a_conversation(case: Case) -> None:
+    """Two runs that get the same message object do not share it. A call that nobody can resume is withdrawn."""
+    gate, prompt = langchain.Sluicegate("none", wait_sec=1, **case.options), HumanMessage(MESSAGE)
+    conversations = []
+    for name in ("ann", "bob"):
+        case.arguments = case.arguments | {"order": f"{case.order}-{name}"}
+        agent = build_langchain(case, [gate], [])
+        agent.checkpointer = None
+        result = agent.invoke({"messages": [prompt]})
+        assert ("__interrupt__" in result, "withdrawn" in result["messages"][-1].text) == (False, True)
+        request = case.site.ken.desk_view.closed(topic=TOPICS["pay"], count_max=1)[0]
+        assert [call.topic for call in case.site.ken.trace(request.request_id).calls] == [TOPICS["delegate"]]
+        conversations.append(request.conversation)
+    assert conversations[0] != conversations[1]

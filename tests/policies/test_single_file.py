@@ -8,7 +8,9 @@ from typing import Any
 import pytest
 import yaml
 
+from sluicegate.admin.development import needs_click
 from sluicegate.policies.authoring.edits import Edit, edit_texts
+from sluicegate.policies.changes.difference import diff_bundles
 from sluicegate.policies.drafting.project import add_proposal, is_new_tool, propose_tool, render_project_file
 from sluicegate.policies.parsing.faults import PolicyFaults
 from sluicegate.policies.snapshot.load import parse_bundle
@@ -109,3 +111,26 @@ def test_an_edit_of_a_section_goes_into_the_one_file() -> None:
     """`policy suggest` names documents, and must not create a second file for one."""
     edited = edit_texts(FIRST, [Edit("actions.yaml", "append", ("actions",), {"topics": ["job.x"]})])
     assert (list(edited), len(parse_bundle(edited).actions.actions)) == (["policy.yaml"], 2)
+
+
+def test_a_rule_for_some_calls_says_why_the_others_wait() -> None:
+    """Without the second rule, the page would say that no rule is about this tool."""
+    proposal = propose_tool("job.files.read_file", {}, ["path"])
+    with Gate(add_proposal(FIRST, proposal)) as gate:
+        job = gate.submit("job.files.read_file", {"path": ".env"})
+    assert (proposal.is_conditional, job.rules) == (True, ("policy/files.read_file.other",))
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ("rules: []", "rules: [{ match: { topics: [job.x] }, decision: deny }]", False),
+        ("rules: []", "rules: [{ match: { topics: [job.x] }, decision: allow }]", True),
+        ("    run_by: agent", "    title: Read the weather\n    run_by: agent", True),
+        ('version: "1"', 'version: "2"', True),
+    ],
+)
+def test_only_a_restriction_needs_no_click(old: str, new: str, expected: bool) -> None:
+    """A title can mislead the person who confirms, and a new version ends a demotion."""
+    before, after = parse_bundle(FIRST), parse_bundle({"policy.yaml": FIRST["policy.yaml"].replace(old, new)})
+    assert needs_click(before, after, diff_bundles(before, after)) == expected

@@ -120,8 +120,8 @@ def test_the_reference_has_everything_that_the_packages_export() -> None:
 
 
 def test_the_test_kit_names_each_setting_that_it_takes() -> None:
-    """`GateSettings` spells out the fields of `StepSettings`."""
-    assert GateSettings.__optional_keys__ == set(StepSettings.__struct_fields__)
+    """`GateSettings` spells out the fields of `StepSettings`, except for the one that only `sluicegate dev` sets."""
+    assert GateSettings.__optional_keys__ == set(StepSettings.__struct_fields__) - {"developer"}
 
 
 def test_each_document_is_in_the_navigation_and_in_the_index() -> None:

@@ -38,7 +38,7 @@ class Browser:
 
     def open_request(self) -> tuple[str, str]:
         """Wait for a request, and return its path and its page."""
-        (path,) = until(lambda: {*re.findall(r'href="(/requests/[\w-]+)', self._client.get("/").text)}, "a request")
+        (path,) = until(lambda: {*re.findall(r'href="(/requests/[\w-]+)', self._client.get("/").text)})
         return path, self._client.get(path).text
 
     def approve(self, path: str) -> None:

@@ -261,7 +261,9 @@ def _print_first_ready(out: Output, prepared: PreparedTenant) -> None:
     if activated.difference:
         from sluicegate.cli.policy.proposal import print_difference
 
-        out.say(f"policy {activated.awaiting or activated.snapshot} instead of {activated.previous}:")
+        name = activated.awaiting or activated.snapshot
+        change = "with other settings" if name == activated.previous else f"instead of {activated.previous}"
+        out.say(f"policy {name} {change}:")
         print_difference(out, activated.difference)
     out.say(f"ready: Kafka at {settings.servers}, policy {activated.snapshot}, logs in {settings.run_dir}/logs")
     out.say(f"agent API: {resolve_api_url(settings)}; `sluicegate agents token NAME` prints what an agent needs")

@@ -251,11 +251,19 @@ def perform_action(ctx: RequestContext, action_name: str, body: Any) -> tuple[Re
     return request, ACTIONS[action_name].perform(ctx.app_state.reviewer_for(ctx.me.id), request, body)
 
 
+def require_browser_login(ctx: RequestContext, request: Request) -> None:
+    """Raise BadInput if a program would confirm its developer's own work with their personal token."""
+    if request.confirmer == ctx.me.id and ctx.session is None:
+        raise BadInput(_("this is your own agent's job, so you can confirm it only in a browser"))
+
+
 def validate_action(ctx: RequestContext, request: Request, action_name: str, body: Any) -> None:
     """Raise BadInput for invalid input now, while the user can still correct the form."""
     approves = ACTIONS[action_name].approves or getattr(body, "finding", None) == "correct"
     if approves and request.is_withheld:
         raise BadInput(_("you may not decide this request; another person must"))
+    if approves:
+        require_browser_login(ctx, request)
     if approves and request_page.explain_hidden(request):
         raise BadInput(_("you cannot see the whole request, so it cannot be approved here; you can still deny it"))
     if action_name in ("deny", "destroy") and not body.reason.strip():

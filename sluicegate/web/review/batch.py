@@ -20,7 +20,7 @@ from sluicegate.clients.reviewer import BATCH_MAX
 from sluicegate.schemas.codec import from_json
 from sluicegate.schemas.errors import BadInput
 from sluicegate.web.review import delivery, queue_page, request_page
-from sluicegate.web.review.actions import DESK_TIMEOUT_SEC
+from sluicegate.web.review.actions import DESK_TIMEOUT_SEC, require_browser_login
 from sluicegate.web.review.limits import build_limit_fields
 from sluicegate.web.review.payloads import split_into_fields
 from sluicegate.web.site import ui_text
@@ -57,6 +57,8 @@ def _validate_batch(ctx: RequestContext, batch: BatchBody) -> list[Request]:
         raise BadInput(
             _("you cannot see one of these requests in full, so it cannot be approved; deselect it or deny it")
         )
+    for request in requests if batch.word == "approve" else ():
+        require_browser_login(ctx, request)
     return requests
 
 

@@ -55,7 +55,8 @@ def build_filter_query(ctx: RequestContext, **overrides: object) -> str:
 def build_queue_view(ctx: RequestContext) -> QueueView:
     """Build the user's current view of the queue."""
     acts_for, score = ctx.app_state.desk.record(ctx.me.id).acts_for, ctx.find_own_score()
-    return QueueView(ctx.me, ctx.policy, acts_for, ctx.now_ms, is_flagged=score is not None and score.is_flagged)
+    is_flagged, is_dev = score is not None and score.is_flagged, ctx.app_state.project_folder is not None
+    return QueueView(ctx.me, ctx.policy, acts_for, ctx.now_ms, is_flagged=is_flagged, is_dev=is_dev)
 
 
 def group_undecided(ctx: RequestContext) -> QueueGroups:

@@ -59,9 +59,16 @@ class QueueView:
     """The queue as one person sees it at one time. ``acts_for`` are the delegations that the person has received."""
 
     def __init__(
-        self, person: Person, policy: ActivePolicy, acts_for: Sequence[Delegation], now_ms: int, *, is_flagged: bool
+        self,
+        person: Person,
+        policy: ActivePolicy,
+        acts_for: Sequence[Delegation],
+        now_ms: int,
+        *,
+        is_flagged: bool,
+        is_dev: bool,
     ) -> None:
-        self._is_flagged = is_flagged
+        self._is_flagged, self._is_dev = is_flagged, is_dev
         self._person, self._policy, self._acts_for, self._now_ms = person, policy, acts_for, now_ms
 
     def group_requests(self, requests: Sequence[Request]) -> QueueGroups:
@@ -70,6 +77,7 @@ class QueueView:
         available = []
         if self._person.may("decide"):
             available = list_claimable(self._policy.desk, requests, me, self._acts_for, self._now_ms)
+        available = [request for request in available if not self._has_lost_confirmation(request)]
         claimed = [request for request in requests if request.claims and request.held_by(me)]
         grouped_ids = set(map(id, available + claimed))
         others = [request for request in requests if id(request) not in grouped_ids]
@@ -86,11 +94,15 @@ class QueueView:
         desk, person = self._policy.desk, self._person.id
         return bool(request.editable) and can_decide_alone(desk, request, person, self._acts_for, self._now_ms)
 
+    def _has_lost_confirmation(self, request: Request) -> bool:
+        """Return whether this person could have confirmed a request, if `sluicegate dev` had not ended."""
+        return request.confirmer == self._person.id and not self._is_dev
+
     def _explain_ineligibility(self, request: Request) -> str:
         person = self._person.id
         if not self._person.may("decide"):
             return _("you can read but not decide")
-        is_involved = is_barred(request, person)
+        is_involved = is_barred(request, person) or self._has_lost_confirmation(request)
         if is_involved and person == request.agent_owner:
             return _("you own this agent, so somebody else must decide")
         if is_involved and person == request.on_behalf_of:

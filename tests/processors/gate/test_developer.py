@@ -91,17 +91,45 @@ def test_a_confirmation_does_not_count_towards_a_quorum() -> None:
     world = World(build_files(approvals=2), developer="rosa")
     world.submit("j", OWN)
     confirm(world, "j")
-    assert "more than one person" in get_refusal(world)
+    assert (world.request("j").confirmer, "another person must decide" in get_refusal(world)) == (None, True)
     world.decide("j", "approve", "ken")
     confirm(world, "j")
     assert world.events("job.decisions", ev.Granted) == []
+
+
+def test_a_confirmation_does_not_replace_the_first_of_two_queues() -> None:
+    """The desk checks again that the developer decides alone."""
+    second = {"id": "b", "match": {"topics": [OWN]}, "decision": "require_approval", "route": "treasury"}
+    files = build_files(route="clerks") | {"more.yaml": yaml.safe_dump({"rules": [second]})}
+    queues = {"clerks": {"members": ["rosa"]}, "treasury": {"members": ["ken"]}}
+    files["reviewers.yaml"] += yaml.safe_dump({"queues": queues})
+    world = World(files, developer="rosa")
+    world.submit("j", OWN)
+    confirm(world, "j")
+    assert "more than one person" in get_refusal(world)
+
+
+def test_a_step_of_a_workflow_cannot_be_confirmed() -> None:
+    """Its approval could also unlock later steps that a worker runs."""
+    steps = {
+        "ask": {"type": "approval", "next": "pay"},
+        "pay": {"type": "action", "topic": OWN},
+    }
+    flow = {"name": "flow", "trigger": "job.flow.start", "steps": steps}
+    agents = [
+        {"id": name, "owner": "rosa", "version": "1", "key": {"kind": "hmac"}} for name in ("bot", "workflow/flow")
+    ]
+    files = {"flow.yaml": yaml.safe_dump(flow), "agents.yaml": yaml.safe_dump({"agents": agents})}
+    world = World(build_files() | files, developer="rosa")
+    world.submit("j", OWN, agent="workflow/flow")
+    assert world.request("j").confirmer is None
 
 
 def test_a_confirmation_gives_no_permit() -> None:
     """Later calls would otherwise run on a permit that looks like a reviewer's."""
     world = World(build_files(permit={"uses_max": 5, "lasts_sec": 600}), developer="rosa")
     world.submit("j", OWN)
-    confirm(world, "j", permit=msgspec.structs.replace(world.request("j").permit or ev.Permit(), scopes=[1]))
+    confirm(world, "j", permit=ev.Permit(uses_max=5, lasts_sec=600, scopes=[1]))
     assert "cannot permit later jobs" in get_refusal(world)
 
 
