@@ -34,6 +34,7 @@ REVIEWED_BYTES_PER_SEC_MIN: Final = 100_000
 PAUSE_SEC_MAX: Final = 2.0
 IDLE_CONNECTIONS_MAX: Final = 8
 _TOKEN_HINT: Final = "`sluicegate agents token NAME` prints both"
+_DEV_ADVICE: Final = "check that `sluicegate dev` runs"
 _RESPONSE_KEYS: Final = (
     {"job_id", "state", "done", "message"},
     {"job_id", "exists"},
@@ -122,7 +123,7 @@ class Exchange:
         except httpx2.InvalidURL:  # a job id may come from a model, and httpx2 limits the length of a URL
             raise Refused("the job id is too long; check it", "invalid_request", 400) from None
         self._url, self._retry_sec, self._backoff_sec = api.url, retry_sec, 0.05
-        self._advice = "that `sluicegate dev`" if api.is_dev else "SLUICEGATE_URL, and that `sluicegate up`"
+        self._advice = _DEV_ADVICE if api.is_dev else "check SLUICEGATE_URL, and that `sluicegate up` runs"
         self._deadline: float | None = None
 
     def send(self, transport: httpx2.HTTPTransport) -> dict[str, Any]:
@@ -162,7 +163,7 @@ class Exchange:
         jitter = random.SystemRandom().uniform(0.5, 1)  # so that clients do not all retry at the same moment
         pause_sec = self._backoff_sec * jitter
         self._backoff_sec = min(2 * self._backoff_sec, PAUSE_SEC_MAX)
-        reason = f"{str(error) or type(error).__name__}; check {self._advice} runs"
+        reason = f"{str(error) or type(error).__name__}; {self._advice}"
         if isinstance(error, _RetryableResponse):
             reason = str(error)
             with suppress(ValueError):

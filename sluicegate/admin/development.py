@@ -78,7 +78,7 @@ def begin_development(settings: Settings, folder: Path, out: Reporter) -> str:
 def _choose_developer(bundle: Bundle, folder: Path) -> str:
     owner = next((agent.owner for agent in bundle.agents.agents if not agent.id.startswith(WORKFLOW)), None)
     if owner is None:
-        raise BadInput(f"the policy in `{folder}` has no agent; add one with `sluicegate agents add NAME --owner YOU`")
+        raise BadInput(f"the policy in `{folder}` has no agent; list one under `agents`, with you as its owner")
     if not any(person.id == owner and OPERATOR in person.roles for person in bundle.reviewers.people):
         raise BadInput(
             f"`sluicegate dev` logs you in as `{owner}`, who owns the first agent in `{folder}`; list `{owner}` under "

@@ -19,6 +19,7 @@ NOT_ABOUT_THE_LOG: Final = {
     "mcp": "a client of the agent API",
     "setup": "creates a tenant of its own",
     "dev": "creates a tenant of its own",
+    "demo": "creates a tenant of its own",
     "status": "a client of the agent API",
     "hooks install": "writes the files of a project",
     "hooks remove": "writes the files of a project",

@@ -134,6 +134,12 @@ def _check_request(path: str, browser: Browser) -> None:
     browser.shows(path.format(request_id=job.request_id), job.job_id, str(job.amount_usd), label=path)
 
 
+def _check_trace(browser: Browser) -> None:
+    job = browser.get_recent_job("approved")
+    calls = browser.get(f"/api/requests/{job.request_id}/trace").json()["calls"]
+    expect("the other agents in a trace", {call["agent_id"] for call in calls} - {job.agent_id}, set())
+
+
 def _check_permits(path: str, browser: Browser) -> None:
     job = browser.get_recent_job("remembered")
     permits: list[dict[str, Any]] = browser.get("/api/permits").json()
@@ -202,6 +208,7 @@ PAGES: Final[dict[str, Callable[[Browser], None]]] = {
     "/api/me": _equals("/api/me", "id", policy.LEAD),
     "/api/requests": _equals("/api/requests", "", []),
     "/api/requests/{request_id}": partial(_check_request, "/api/requests/{request_id}"),
+    "/api/requests/{request_id}/trace": _check_trace,
     "/api/board": _check_board_figures,
     "/api/permits": partial(_check_permits, "/api/permits"),
     "/api/jobs": _check_job_list,

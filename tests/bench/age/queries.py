@@ -87,6 +87,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
     ],
     "approver_id = agent_owner": lambda _: [],
     "FROM trace_viewed": lambda _: [],
+    "topic LIKE 'job.shop.%'": _from_jobs("SELECT amount_usd FROM jobs WHERE topic LIKE 'job.shop.%'"),
     "FROM approvers": lambda _: [[person, "policy"] for person in sorted(policy.PEOPLE)],
     "has(references,": _expect_order,
     "FROM reconciliation": lambda subject: [[1, len(subject.known.list_others("garbage")), 0]],
