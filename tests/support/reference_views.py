@@ -130,7 +130,8 @@ SELECT
     v.job_id AS job_id, q.agent_id AS agent_id, q.agent_owner AS agent_owner, toString(q.kind) AS kind,
     if(s.outcome = '', 'open', s.outcome) AS request_outcome, v.choice AS choice, v.edited AS edited,
     v.acting_for AS acting_for, v.ticket_system AS ticket_system, v.ticket AS ticket, v.shown_whole AS shown_whole,
-    q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id
+    q.job_hash AS job_hash, q.policy_snapshot AS policy_snapshot, v.request_id AS request_id,
+    v.is_own_work AS is_own_work
 FROM {db}.verdict_accepted AS v
 LEFT ANY JOIN (
     SELECT request_id, agent_id, agent_owner, kind, job_hash, policy_snapshot FROM {db}.approval_requests
