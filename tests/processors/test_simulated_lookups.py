@@ -114,7 +114,8 @@ class Simulation:
 
     def publish(self, _: str) -> None:
         self.outdate(*self.world.jobs)
-        self.world.change(rules=[rule(f"other-{self.random.randrange(999)}", "deny", topic="job.other"), *RULES])
+        # The name is new each time, because `verify` reports a snapshot that was published twice.
+        self.world.change(rules=[rule(self.world.new_id("other"), "deny", topic="job.other"), *RULES])
 
     def outdate(self, *jobs: str) -> None:
         """No answer to a question that was asked before now may lead to a grant."""

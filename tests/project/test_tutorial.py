@@ -38,7 +38,12 @@ class Browser:
 
     def open_request(self) -> tuple[str, str]:
         """Wait for a request, and return its path and its page."""
-        (path,) = until(lambda: {*re.findall(r'href="(/requests/[\w-]+)', self._client.get("/").text)})
+
+        def find_open() -> set[str]:
+            queue = self._client.get("/").text.partition("</main>")[0]  # the tray below it links to a decided request
+            return {*re.findall(r'href="(/requests/[\w-]+)', queue)}
+
+        (path,) = until(find_open)
         return path, self._client.get(path).text
 
     def approve(self, path: str) -> None:
