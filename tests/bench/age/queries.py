@@ -86,7 +86,7 @@ EXPECTED: Final[dict[str, Callable[[Subject], Rows]]] = {
         [policy.REFUND_RULE, policy.REFUND_REASON, subject.known.find_job("approved").reviewer, VERDICT_REASON]
     ],
     "approver_id = agent_owner": lambda _: [],
-    "FROM trace_viewed": lambda _: [],
+    "FROM sluicegate_raw.trace_viewed": lambda _: [],
     "topic LIKE 'job.shop.%'": _from_jobs("SELECT amount_usd FROM jobs WHERE topic LIKE 'job.shop.%'"),
     "FROM approvers": lambda _: [[person, "policy"] for person in sorted(policy.PEOPLE)],
     "has(references,": _expect_order,
