@@ -123,6 +123,12 @@ def describe_call(
     )
 
 
+def join_conversation(background: Background, outer: Background | None, own_id: str | None) -> Background:
+    """Put a sub-agent's call into the outer agent's conversation, unless the two act for different users."""
+    inherited = outer.conversation_id if outer is not None and outer.user in (None, background.user) else None
+    return background._replace(conversation_id=inherited or own_id)
+
+
 def select_dialogue(chat: Sequence[Turn]) -> tuple[Turn, ...]:
     """Return the turns between the user's latest message and the last tool call before it.
 

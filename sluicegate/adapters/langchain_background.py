@@ -7,7 +7,15 @@ from typing import Any
 
 from langchain_core.messages import AIMessage, HumanMessage, ToolMessage
 
-from sluicegate.adapters.background import Background, Turn, describe_call, extract_text, get_background, get_field
+from sluicegate.adapters.background import (
+    Background,
+    Turn,
+    describe_call,
+    extract_text,
+    get_background,
+    get_field,
+    join_conversation,
+)
 
 
 def find_background(config: Any, call_id: str | None, messages: Any, outer: Background | None) -> Background:
@@ -25,6 +33,7 @@ def find_background(config: Any, call_id: str | None, messages: Any, outer: Back
     newest_first = messages[::-1] if isinstance(messages, list) else []
     # The input of a graph inside a graph may have been written by a model, even if no gated tool has started it.
     is_nested = "|" in (step or "")
+    chat = [] if is_nested else [*filter(None, map(_to_turn, reversed(newest_first)))]
     asking = (
         message
         for message in newest_first
@@ -32,16 +41,14 @@ def find_background(config: Any, call_id: str | None, messages: Any, outer: Back
     )
     background = describe_call(
         [_name_agent(config, outer)],
-        message="" if is_nested else _find_message(newest_first),
-        chat=[] if is_nested else [turn for turn in map(_to_turn, reversed(newest_first)) if turn is not None],
+        message=next((text for by, text in reversed(chat) if by == "user"), ""),
+        chat=chat,
         user=_find_user(configurable),
         reason=extract_text(get_field(next(asking, None), "content")),
         step=step,
         outer=outer,
     )
-    # A sub-agent's calls belong to the conversation of the outer agent, unless the two act for different users.
-    inherited = outer.conversation_id if outer is not None and outer.user in (None, background.user) else None
-    return background._replace(conversation_id=inherited or _name_run(newest_first))
+    return join_conversation(background, outer, _name_run(newest_first))
 
 
 def _name_run(newest_first: list[Any]) -> str | None:
@@ -51,7 +58,7 @@ def _name_run(newest_first: list[Any]) -> str | None:
     """
     answer = None
     for message in newest_first:
-        if isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs:
+        if _is_from_user(message):
             return f"{message.id}/{answer.id}" if answer is not None and message.id and answer.id else None
         answer = message if isinstance(message, AIMessage) else answer
     return None
@@ -63,13 +70,13 @@ def _name_agent(config: Any, outer: Background | None) -> str:
     return str(name) if name and not is_inherited else "agent"
 
 
-def _find_message(newest_first: list[Any]) -> str:
-    return next((turn[1] for turn in map(_to_turn, newest_first) if turn is not None and turn[0] == "user"), "")
+def _is_from_user(message: Any) -> bool:
+    # Middleware marks what it writes in the user's role, such as a summary of the history.
+    return isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs
 
 
 def _to_turn(message: Any) -> Turn | None:
-    # Middleware marks what it writes in the user's role, such as a summary of the history.
-    if isinstance(message, HumanMessage) and "lc_source" not in message.additional_kwargs:
+    if _is_from_user(message):
         return "user", extract_text(message.content)
     if isinstance(message, AIMessage):
         return "agent", extract_text(message.content)

@@ -55,6 +55,7 @@ from sluicegate.adapters.background import (
     extract_text,
     get_background,
     get_field,
+    join_conversation,
 )
 from sluicegate.adapters.client import Failed, Status, message_of, new_id
 from sluicegate.adapters.descriptions import describe_error, describe_items
@@ -322,10 +323,7 @@ def _describe_turn(turn: Mapping[str, Any]) -> Background:
         reason="\n".join(said),
         step=id(turn["new_response"]),  # a resumed turn may pass through both wrapped functions
     )
-    # A sub-agent's calls belong to the conversation of the outer agent, unless the two act for different users.
-    outer = get_background()
-    inherited = outer.conversation_id if outer is not None and outer.user in (None, background.user) else None
-    return background._replace(conversation_id=inherited or _RUN_CONVERSATION.get())
+    return join_conversation(background, get_background(), _RUN_CONVERSATION.get())
 
 
 def _wrap_turn(run_calls: Any) -> Any:

@@ -19,12 +19,11 @@ from typing import TYPE_CHECKING, Final
 
 from sluicegate.adapters.dev_access import ACCESS_FILE
 from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
-from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.agents_file import lock_folder
 from sluicegate.admin.draft_folder import get_user_name
 from sluicegate.admin.folder_sync import FolderSync
 from sluicegate.admin.policy_folder import has_policies, write_texts
-from sluicegate.admin.pools import provide_pools
+from sluicegate.admin.pools import provide_pools_and_agents
 from sluicegate.admin.prepare import activate_if_new, add_keys_to_bundle
 from sluicegate.admin.tokens import TOKEN_PREFIX, TokenChange, change_tokens, resolve_api_url
 from sluicegate.policies.changes.difference import WIDER_PREFIX
@@ -189,8 +188,7 @@ class FolderWatcher:
             out.note(f"the changed policy may allow more, so it waits for your click at {self._project_url}")
             self._is_behind = True
             return
-        provide_pools(out, settings, state, bundle)
-        provide_agents(out, settings, state, bundle)
+        provide_pools_and_agents(out, settings, state, bundle)
         result = activate_if_new(settings, state, bundle, self._folder, OPERATOR)
         FolderSync(settings, state, self._folder, bundle).record_published()
         if result.awaiting:

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final
 from confluent_kafka import KafkaException
 
 from sluicegate.admin.active_policy import to_bundle
+from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.kafka_gaps import warn_of_gaps
 from sluicegate.admin.prepare import plan_for_bundle
 from sluicegate.admin.reporter import Reporter
@@ -131,3 +132,11 @@ def _report(
     for warning in warnings:
         out.note(f"warning: {escape_line(warning, 600)}")
     return {"pools_without_topic": missing, "kafka": [*gaps, *warnings]}
+
+
+def provide_pools_and_agents(
+    out: Reporter, settings: Settings, state: ControlState, bundle: Bundle
+) -> dict[str, list[str]]:
+    """Create what a policy's pools and agents lack, and return the fields for --json. Warnings are in `kafka`."""
+    gaps = provide_pools(out, settings, state, bundle)
+    return gaps | {"kafka": [*gaps["kafka"], *provide_agents(out, settings, state, bundle)]}

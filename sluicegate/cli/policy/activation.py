@@ -176,12 +176,13 @@ def _activate(
     """
     from sluicegate.admin.active_policy import check_size, compare_with_active, load_control_state, to_snapshot
     from sluicegate.admin.folder_sync import get_pending_proposal
+    from sluicegate.admin.pools import provide_pools_and_agents
 
     check_size(state, bundle)
     new_snapshot = to_snapshot(bundle)
     check_signers(settings, state, new_snapshot, operator)
     comparison = compare_with_active(state, bundle, step_settings)
-    gaps = _provide_pools_and_agents(out, settings, state, bundle)
+    gaps = provide_pools_and_agents(out, settings, state, bundle)
 
     def write(client: Operator) -> str:
         if git is not None:
@@ -197,17 +198,6 @@ def _activate(
     if earlier is not None and not result.refused:
         out.note(f"dropped the earlier proposal {escape_line(earlier.snapshot.name)}")
     return result, {"snapshot": new_snapshot.name, "digest": new_snapshot.digest, **comparison, **gaps}
-
-
-def _provide_pools_and_agents(
-    out: Output, settings: Settings, state: ControlState, bundle: Bundle
-) -> dict[str, list[str]]:
-    """Create what a policy's pools and agents lack, and return the fields for --json."""
-    from sluicegate.admin.agent_logins import provide_agents
-    from sluicegate.admin.pools import provide_pools
-
-    gaps = provide_pools(out, settings, state, bundle)
-    return gaps | {"kafka": [*gaps["kafka"], *provide_agents(out, settings, state, bundle)]}
 
 
 def _print_warnings(out: Output, settings: Settings, bundle: Bundle, source_folder: Path) -> None:
@@ -263,6 +253,7 @@ def sign_off(
     cannot sign off your own proposal.
     """
     from sluicegate.admin.active_policy import compare_with_active, load_control_state, to_bundle
+    from sluicegate.admin.pools import provide_pools_and_agents
 
     out = Output(as_json)
     settings = load_settings()
@@ -273,7 +264,7 @@ def sign_off(
     print_proposal(out, state, proposed, comparison["difference"])
     if not yes:
         _confirm_sign_off(out, proposed.snapshot)
-    gaps = _provide_pools_and_agents(out, settings, state, to_bundle(proposed.snapshot))
+    gaps = provide_pools_and_agents(out, settings, state, to_bundle(proposed.snapshot))
     target: CommandFields = {"policy_snapshot": proposed.snapshot.name, "policy_digest": proposed.snapshot.digest}
     target["ref"] = proposed.command_id
 

@@ -17,11 +17,10 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
 from sluicegate.admin.active_policy import check_size, compare_with_active, to_bundle, to_snapshot
-from sluicegate.admin.agent_logins import provide_agents
 from sluicegate.admin.commands import REFUSAL_ADVICE
 from sluicegate.admin.folder_sync import FolderSync, get_pending_proposal
 from sluicegate.admin.policy_folder import resolve_policy_folder
-from sluicegate.admin.pools import provide_pools
+from sluicegate.admin.pools import provide_pools_and_agents
 from sluicegate.admin.prepare import add_keys_to_bundle, read_bundle
 from sluicegate.admin.reporter import LOG_REPORTER
 from sluicegate.admin.sign_off import check_signers
@@ -246,8 +245,7 @@ class KafkaPolicyPublisher:
 
     def _provide_pools_and_agents(self, state: ControlState, bundle: Bundle) -> list[str]:
         """Set up the worker pools and agents of a policy, and return any warnings. They do not stop the publication."""
-        pool_warnings = provide_pools(LOG_REPORTER, self._settings, state, bundle)["kafka"]
-        return [*pool_warnings, *provide_agents(LOG_REPORTER, self._settings, state, bundle)]
+        return provide_pools_and_agents(LOG_REPORTER, self._settings, state, bundle)["kafka"]
 
 
 def _get_active(state: ControlState) -> Snapshot:
